@@ -58,6 +58,11 @@ pub trait State {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error>;
     /// Inserts or replaces a record.
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes);
+    /// Like [`State::put`], for a key that has no record. It saves the search for one.
+    fn insert(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        self.put(table, key, value);
+    }
+
     /// Deletes a record, if there is one.
     fn delete(&mut self, table: TableId, key: Bytes);
     /// Visits the records with `from <= key < to` in key order (to the table's end when `to` is `None`).
@@ -114,6 +119,11 @@ impl State for MemoryState {
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
         self.tables.entry(table).or_default().insert(key, value);
+    }
+
+    fn insert(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        let old = self.tables.entry(table).or_default().insert(key, value);
+        assert!(old.is_none(), "an inserted key has no record");
     }
 
     fn delete(&mut self, table: TableId, key: Bytes) {

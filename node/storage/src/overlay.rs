@@ -87,31 +87,38 @@ impl Overlay {
     }
 
     pub(super) fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
-        self.set(table, key, Some(value));
+        self.set(table, OverlayKey::new(key), Some(value));
+    }
+
+    /// Puts a record whose key has none in any layer.
+    pub(super) fn insert(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        self.set(table, OverlayKey::new(key).only_here(), Some(value));
     }
 
     pub(super) fn delete(&mut self, table: TableId, key: Bytes) {
-        match self.tables.get_mut(&table) {
-            // A cleared table already hides older layers, so no tombstone is needed.
-            Some(changes) if changes.cleared => {
-                if let Some(old) = changes.records.remove::<dyn Lookup>(&BorrowedKey::new(&key)) {
-                    self.size.remove(&key, old.as_ref());
-                }
-            }
-            _ => self.set(table, key, None),
-        }
+        self.set(table, OverlayKey::new(key), None);
     }
 
-    fn set(&mut self, table: TableId, key: Bytes, value: Option<Bytes>) {
-        let changes = table_mut(&mut self.tables, &mut self.size, table);
-        self.size.add(&key, value.as_ref());
-        match changes.records.entry(OverlayKey::new(key)) {
-            btree_map::Entry::Vacant(place) => {
+    /// An existing entry keeps its key. So a key that replaces a tombstone still hides the older layers.
+    fn set(&mut self, table: TableId, key: OverlayKey, value: Option<Bytes>) {
+        let Self { tables, size } = self;
+        let changes = table_mut(tables, size, table);
+        // A tombstone is needed only if it can hide a record of an older layer.
+        let is_needed = |key: &OverlayKey| value.is_some() || !(changes.cleared || key.is_only_here());
+        match changes.records.entry(key) {
+            btree_map::Entry::Vacant(place) if is_needed(place.key()) => {
+                size.add(place.key().bytes(), value.as_ref());
                 place.insert(value);
             }
+            btree_map::Entry::Vacant(_) => {}
             btree_map::Entry::Occupied(mut place) => {
-                let old = place.insert(value);
-                self.size.remove(place.key().bytes(), old.as_ref());
+                size.remove(place.key().bytes(), place.get().as_ref());
+                if is_needed(place.key()) {
+                    size.add(place.key().bytes(), value.as_ref());
+                    place.insert(value);
+                } else {
+                    place.remove();
+                }
             }
         }
     }

@@ -6,36 +6,49 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
+/// The first bytes of a key as big-endian numbers, padded with zeros. If two prefixes differ, they sort like their keys.
+type Prefix = [u64; 3];
+
 /// A key with its inline prefix.
 #[derive(Debug, Clone)]
 pub(super) struct OverlayKey {
-    prefix: u128,
+    prefix: Prefix,
     bytes: Bytes,
+    /// Whether the older layers have no record with this key. It does not affect the order.
+    is_only_here: bool,
 }
 
 /// Lets owned and borrowed keys be compared.
 pub(super) trait Lookup {
-    /// Returns the first 16 bytes, padded with zeros. If two prefixes differ, they sort like their keys.
-    fn prefix(&self) -> u128;
+    fn prefix(&self) -> &Prefix;
     fn bytes(&self) -> &[u8];
 }
 
 /// A borrowed key for lookups.
 pub(super) struct BorrowedKey<'a> {
-    prefix: u128,
+    prefix: Prefix,
     bytes: &'a [u8],
 }
 
-fn prefix_of(bytes: &[u8]) -> u128 {
-    let mut prefix = [0; 16];
-    let length = bytes.len().min(16);
-    prefix[..length].copy_from_slice(&bytes[..length]);
-    u128::from_be_bytes(prefix)
+fn prefix_of(bytes: &[u8]) -> Prefix {
+    let mut prefix = [[0; 8]; 3];
+    let length = bytes.len().min(size_of::<Prefix>());
+    prefix.as_flattened_mut()[..length].copy_from_slice(&bytes[..length]);
+    prefix.map(u64::from_be_bytes)
 }
 
 impl OverlayKey {
     pub(super) fn new(bytes: Bytes) -> Self {
-        Self { prefix: prefix_of(&bytes), bytes }
+        Self { prefix: prefix_of(&bytes), bytes, is_only_here: false }
+    }
+
+    /// Marks a key that has no record in the older layers.
+    pub(super) fn only_here(self) -> Self {
+        Self { is_only_here: true, ..self }
+    }
+
+    pub(super) fn is_only_here(&self) -> bool {
+        self.is_only_here
     }
 
     pub(super) fn bytes(&self) -> &Bytes {
@@ -50,8 +63,8 @@ impl<'a> BorrowedKey<'a> {
 }
 
 impl Lookup for OverlayKey {
-    fn prefix(&self) -> u128 {
-        self.prefix
+    fn prefix(&self) -> &Prefix {
+        &self.prefix
     }
 
     fn bytes(&self) -> &[u8] {
@@ -60,8 +73,8 @@ impl Lookup for OverlayKey {
 }
 
 impl Lookup for BorrowedKey<'_> {
-    fn prefix(&self) -> u128 {
-        self.prefix
+    fn prefix(&self) -> &Prefix {
+        &self.prefix
     }
 
     fn bytes(&self) -> &[u8] {
@@ -70,7 +83,7 @@ impl Lookup for BorrowedKey<'_> {
 }
 
 fn compare<A: Lookup + ?Sized, B: Lookup + ?Sized>(a: &A, b: &B) -> Ordering {
-    a.prefix().cmp(&b.prefix()).then_with(|| a.bytes().cmp(b.bytes()))
+    a.prefix().cmp(b.prefix()).then_with(|| a.bytes().cmp(b.bytes()))
 }
 
 impl Ord for OverlayKey {
@@ -127,7 +140,7 @@ mod tests {
 
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         // A few distinct bytes including zero, and lengths below and above the prefix length.
-        prop::collection::vec(prop::sample::select(vec![0_u8, 1, 255]), 0..20)
+        prop::collection::vec(prop::sample::select(vec![0_u8, 1, 255]), 0..28)
     }
 
     proptest! {

@@ -107,6 +107,11 @@ impl State for LaneState {
         self.active.put(table, key, value);
     }
 
+    fn insert(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        debug_assert!(!is_reserved(&key), "no record has the key of a piece");
+        self.active.insert(table, key, value);
+    }
+
     fn delete(&mut self, table: TableId, key: Bytes) {
         self.active.delete(table, key);
     }

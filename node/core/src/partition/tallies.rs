@@ -13,6 +13,7 @@ use crate::state::{self, State, TableId, View, Visit};
 
 /// Number of reads that [`Counting`] remembers. A write usually replaces a record that was just read.
 const REMEMBERED_READS: usize = 2;
+const SHORT_KEY_BYTES: usize = 64;
 
 /// The tallies of a partition. A backup has only the values, so they have their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,7 +72,29 @@ pub(super) struct Counting<'a> {
     reads: RefCell<[Option<Read>; REMEMBERED_READS]>,
 }
 
-type Read = (Vec<u8>, Option<Bytes>);
+type Read = (ReadKey, Option<Bytes>);
+
+/// The key of a read. Most keys are short, and need no allocation.
+enum ReadKey {
+    Short([u8; SHORT_KEY_BYTES], usize),
+    Long(Vec<u8>),
+}
+
+impl ReadKey {
+    fn new(key: &[u8]) -> Self {
+        let mut short = [0; SHORT_KEY_BYTES];
+        let Some(start) = short.get_mut(..key.len()) else { return Self::Long(key.to_vec()) };
+        start.copy_from_slice(key);
+        Self::Short(short, key.len())
+    }
+
+    fn is(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Short(bytes, length) => &bytes[..*length] == key,
+            Self::Long(bytes) => bytes == key,
+        }
+    }
+}
 
 impl<'a> Counting<'a> {
     pub(super) fn new(state: &'a mut dyn State, uncounted: Option<Bytes>, measure: Measure) -> Self {
@@ -83,15 +106,22 @@ impl<'a> Counting<'a> {
         self.change
     }
 
-    fn replace(&mut self, table: TableId, key: &[u8], value: Option<&[u8]>) {
-        let read = self.reads.get_mut().iter_mut().find_map(|read| read.take_if(|(read, _)| read == key));
-        let (true, Ok(change)) = (is_counted(key, self.uncounted.as_deref()), &mut self.change) else { return };
-        match read.map_or_else(|| self.state.get(table, key), |(_, old)| Ok(old)) {
+    /// Counts a change of a record. `is_new` is set if the key has no record. Returns whether that is known now.
+    fn replace(&mut self, table: TableId, key: &[u8], value: Option<&[u8]>, is_new: bool) -> bool {
+        let read = self.reads.get_mut().iter_mut().find_map(|read| read.take_if(|(read, _)| read.is(key)));
+        let known = read.map(|(_, old)| old).or(is_new.then_some(None));
+        let (true, Ok(change)) = (is_counted(key, self.uncounted.as_deref()), &mut self.change) else {
+            return known == Some(None);
+        };
+        match known.map_or_else(|| self.state.get(table, key), Ok) {
             Ok(old) => {
-                old.inspect(|old| change.remove((self.measure)(key, old)));
                 value.inspect(|value| change.add((self.measure)(key, value)));
+                old.inspect(|old| change.remove((self.measure)(key, old))).is_none()
             }
-            Err(error) => self.change = Err(error),
+            Err(error) => {
+                self.change = Err(error);
+                false
+            }
         }
     }
 }
@@ -100,20 +130,27 @@ impl State for Counting<'_> {
     fn get(&self, table: TableId, key: &[u8]) -> std::result::Result<Option<Bytes>, state::Error> {
         let value = self.state.get(table, key)?;
         let mut reads = self.reads.borrow_mut();
-        if !reads.iter().flatten().any(|(read, _)| read == key) {
+        if !reads.iter().flatten().any(|(read, _)| read.is(key)) {
             reads.rotate_right(1);
-            reads[0] = Some((key.to_vec(), value.clone()));
+            reads[0] = Some((ReadKey::new(key), value.clone()));
         }
         Ok(value)
     }
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
-        self.replace(table, &key, Some(&value));
-        self.state.put(table, key, value);
+        match self.replace(table, &key, Some(&value), false) {
+            true => self.state.insert(table, key, value),
+            false => self.state.put(table, key, value),
+        }
+    }
+
+    fn insert(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        self.replace(table, &key, Some(&value), true);
+        self.state.insert(table, key, value);
     }
 
     fn delete(&mut self, table: TableId, key: Bytes) {
-        self.replace(table, &key, None);
+        self.replace(table, &key, None, false);
         self.state.delete(table, key);
     }
 
