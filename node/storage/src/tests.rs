@@ -63,6 +63,8 @@ pub(super) fn checkpoint(lane: &mut OpenedLane) -> Mark {
 #[derive(Debug, Clone)]
 enum Step {
     Put(u8, u8, u8),
+    /// An insert if the key has no record, and otherwise a deletion.
+    Toggle(u8, u8),
     Delete(u8, u8),
     Clear(u8),
     Freeze,
@@ -78,6 +80,7 @@ fn step() -> impl Strategy<Value = Step> {
     let (tables, keys) = (0..3u8, 0..24u8);
     prop_oneof![
         20 => (tables.clone(), keys.clone(), any::<u8>()).prop_map(|(table, key, value)| Step::Put(table, key, value)),
+        16 => (tables.clone(), 0..3u8).prop_map(|(table, key)| Step::Toggle(table, key)),
         8 => (tables.clone(), keys).prop_map(|(table, key)| Step::Delete(table, key)),
         1 => tables.clone().prop_map(Step::Clear),
         2 => Just(Step::Freeze),
@@ -118,6 +121,14 @@ impl Pair {
                 let value = Bytes::from(vec![value; usize::from(value) * if value % 4 == 0 { 53 } else { 1 }]);
                 self.lane.state.put(table(number), key(place), value.clone());
                 self.model.put(table(number), key(place), value);
+            }
+            Step::Toggle(number, name) => {
+                for state in [&mut self.lane.state as &mut dyn State, &mut self.model] {
+                    match state.get(table(number), &key(name)).unwrap() {
+                        None => state.insert(table(number), key(name), key(name)),
+                        Some(_) => state.delete(table(number), key(name)),
+                    }
+                }
             }
             Step::Delete(number, place) => {
                 self.lane.state.delete(table(number), key(place));
@@ -367,4 +378,15 @@ fn a_volume_is_held_by_one_opener_at_a_time() {
     drop(lane);
     let lane = open_lane(&disk, 0, Some(mark), &Options::default()).unwrap();
     assert_eq!(lane.state.get(table(1), &key(1)).unwrap(), Some(Bytes::from_static(b"value")));
+}
+
+#[test]
+fn a_record_that_is_inserted_and_deleted_leaves_nothing_in_the_overlay() {
+    let mut state = open(&Arc::default(), None).unwrap().state;
+    state.put(table(1), key(0), key(0));
+    let before = state.overlay_bytes();
+    state.insert(table(1), key(1), key(1));
+    state.put(table(1), key(1), key(2));
+    state.delete(table(1), key(1));
+    assert_eq!(state.overlay_bytes(), before);
 }

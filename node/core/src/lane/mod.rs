@@ -384,7 +384,17 @@ impl<S: State> Lane<S> {
         }
     }
 
+    /// Returns the reply to a get that needs no waiting, or `None` if the operation needs [`Lane::step`]. It can be
+    /// called at any time, and needs no round. `now` must be read after the request arrived.
+    pub fn get(&self, now: Instant, group: GroupId, operation: &Operation) -> Option<Reply> {
+        self.replica(group).filter(|_| self.mode == Mode::Serving)?.get(now, operation, &self.state)
+    }
+
     fn request(&mut self, now: Instant, request: Request) -> Result<(), Error> {
+        if let Some(reply) = self.get(now, request.group, &request.operation) {
+            self.round.replies.push((request.id, reply));
+            return Ok(());
+        }
         if let Operation::Watch(watch) = &request.operation
             && let Some(reply) = self.watches.serve_bookmark(request.id, watch)
         {
@@ -475,6 +485,7 @@ impl<S: State> Lane<S> {
         let Self { replicas, round, dirty, is_dirty, state, .. } = self;
         for replica in replicas.iter_mut().flatten() {
             replica.notice_damage(state);
+            replica.write_back_if_idle(state);
             replica.trim_stored_log(state);
             replica.tick(now, first, ticks, round);
             if replica.has_ready() || replica.is_moving() {
@@ -492,8 +503,9 @@ impl<S: State> Lane<S> {
     fn persisted(&mut self, durable: &Durable) {
         while let Some(done) = self.in_flight.pop_front_if(|round| round.number <= durable.round) {
             for (group, ready) in done.readies {
-                if let Some(replica) = self.replicas[group.0 as usize].as_mut() {
-                    replica.persisted(done.number, ready);
+                if let Some(replica) = self.replicas[group.0 as usize].as_mut()
+                    && replica.persisted(done.number, ready)
+                {
                     mark(&mut self.dirty, &mut self.is_dirty, group);
                 }
             }
@@ -510,6 +522,7 @@ impl<S: State> Lane<S> {
             self.peer(now, from, message)?;
         }
         let mut has_sent_stored = false;
+        self.round.reserve(self.dirty.len());
         loop {
             while let Some(group) = self.dirty.pop() {
                 self.is_dirty[group.0 as usize] = false;

@@ -52,7 +52,7 @@ impl<S: State> Lane<S> {
                 plan: (group == GroupId::MAP).then(|| plan.clone()),
             }));
             let mut recovering = match self.replicas.get_mut(group.0 as usize).and_then(Option::take) {
-                Some(replica) => replica.into_recovering(),
+                Some(replica) => replica.into_recovering(&mut self.state),
                 None => Recovering::new(group, self.tombstones.remove(&group)),
             };
             recovering.replay(write.clone(), &mut self.state)?;

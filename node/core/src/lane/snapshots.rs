@@ -28,6 +28,7 @@ impl<S: State> Lane<S> {
                 continue;
             }
             let replica = replicas[group.0 as usize].as_mut().expect("the replica was listed above");
+            replica.write_back(state);
             if replica.take_chunks(now, to, state, &mut round.pace, &mut sends)? {
                 next_chunk = next_chunk.or(Some(purpose));
             }

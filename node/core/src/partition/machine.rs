@@ -71,6 +71,8 @@ pub enum Applied {
 pub struct Partition {
     pub(super) table: TableId,
     pub(super) meta: Meta,
+    /// Whether the state lacks changes of `meta` or `holds`: see [`Self::write_back`].
+    pub(super) has_unwritten: bool,
     /// Rules of the entry that is being applied.
     pub(super) rules: Rules,
     /// Nothing expires before this, on the partition's clock.
@@ -102,6 +104,7 @@ impl Partition {
         let mut partition = Self {
             table,
             meta,
+            has_unwritten: false,
             rules: Rules::First,
             next_expiry_ms: u64::MAX,
             loaded_ms: meta.clock_ms,
@@ -151,9 +154,21 @@ impl Partition {
         self.meta.waiting
     }
 
-    /// Applies the committed entry at `index`.
+    /// Applies the committed entry at `index`, and writes all records that it changes.
     pub fn apply(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
+        let applied = self.apply_lazily(state, index, entry)?;
+        self.write_back(state);
+        Ok(applied)
+    }
+
+    /// Like [`Self::apply`], but the commands of clients leave some records to [`Self::write_back`].
+    pub fn apply_lazily(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
         let entry = Entry::decode(entry).map_err(|source| self.damaged(source))?;
+        // Other commands are rare, and those of a check read all records.
+        let is_lazy = matches!(entry.command, Command::Write(_) | Command::Lock(_) | Command::Txn(_) | Command::Expire);
+        if !is_lazy {
+            self.write_back(state);
+        }
         let before = self.meta;
         self.changes.clear();
         self.meta.clock_ms = self.meta.clock_ms.max(entry.clock_ms);
@@ -161,14 +176,11 @@ impl Partition {
         // The commands use the index only as a version or a token.
         let index = self.version_at(index);
         let outcome = self.counting(state, |partition, state| partition.run(state, index, entry.command))?;
-        if self.meta != before {
-            self.put_meta(state);
+        self.has_unwritten |= self.meta != before;
+        if !is_lazy {
+            self.write_back(state);
         }
         Ok(outcome)
-    }
-
-    pub(super) fn put_meta(&self, state: &mut dyn State) {
-        state.put(self.table, Bytes::from_static(&[META]), self.meta.encode());
     }
 
     fn run(&mut self, state: &mut dyn State, index: u64, command: Command) -> Result<Applied, Error> {
@@ -365,7 +377,7 @@ impl Partition {
             self.forget_oldest_idempotency(state)?;
         }
         let deadline_ms = self.meta.clock_ms.saturating_add(IDEMPOTENCY_KEPT_MS);
-        state.put(self.table, expiry_key(IDEMPOTENCY_EXPIRY, deadline_ms, &record_key), Bytes::new());
+        state.insert(self.table, expiry_key(IDEMPOTENCY_EXPIRY, deadline_ms, &record_key), Bytes::new());
         state.put(self.table, record_key, Idempotency { deadline_ms, digest, outcome }.encode());
         self.meta.idempotency_records += 1;
         self.next_expiry_ms = self.next_expiry_ms.min(deadline_ms);
@@ -392,7 +404,8 @@ impl Partition {
     }
 
     fn write_once(&mut self, state: &mut dyn State, index: u64, write: &Write) -> Result<Outcome, Error> {
-        let current = self.value(state, &write.key)?;
+        let record_key = value_key(write.key.bytes());
+        let current = self.value_at(state, &record_key)?;
         let version = current.as_ref().map(|value| value.item.version);
         let holds = match write.condition {
             Condition::Always => true,
@@ -403,7 +416,7 @@ impl Partition {
         if !holds {
             return Ok(Outcome::ConditionFailed { current: version });
         }
-        self.change_from(state, index, current, &write.key, &write.change)
+        self.change_from(state, index, current, record_key, &write.change)
     }
 
     /// Changes a key, which gets this index as its version.
@@ -414,8 +427,9 @@ impl Partition {
         key: &Key,
         change: &Change,
     ) -> Result<Outcome, Error> {
-        let current = self.value(state, key)?;
-        self.change_from(state, index, current, key, change)
+        let record_key = value_key(key.bytes());
+        let current = self.value_at(state, &record_key)?;
+        self.change_from(state, index, current, record_key, change)
     }
 
     fn change_from(
@@ -423,14 +437,13 @@ impl Partition {
         state: &mut dyn State,
         index: u64,
         current: Option<Value>,
-        key: &Key,
+        record_key: Bytes,
         change: &Change,
     ) -> Result<Outcome, Error> {
-        let record_key = value_key(key.bytes());
         if current.is_some() || matches!(change, Change::Put { .. } | Change::Update { .. }) {
             self.save_for_moments(state, &record_key)?;
         }
-        let size = |value: &Bytes| (key.bytes().len() + value.len()) as u64;
+        let size = |value: &Bytes| (record_key.len() - 1 + value.len()) as u64;
         self.meta.bytes -= current.as_ref().map_or(0, |value| size(&value.item.value));
         let earlier_ms = current.as_ref().and_then(|value| value.deadline_ms);
         let after = |ttl_ms: &Option<u64>| ttl_ms.map(|ttl_ms| self.meta.clock_ms.saturating_add(ttl_ms));
@@ -488,7 +501,11 @@ impl Partition {
     }
 
     fn value(&self, state: &dyn State, key: &Key) -> Result<Option<Value>, Error> {
-        let record = state.get(self.table, &value_key(key.bytes()))?;
+        self.value_at(state, &value_key(key.bytes()))
+    }
+
+    fn value_at(&self, state: &dyn State, record_key: &[u8]) -> Result<Option<Value>, Error> {
+        let record = state.get(self.table, record_key)?;
         record.map(Value::decode).transpose().map_err(|source| self.damaged(source))
     }
 

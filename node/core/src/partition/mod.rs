@@ -44,6 +44,7 @@ mod released;
 pub mod restore;
 mod tallies;
 pub mod txn;
+mod write_back;
 
 pub use annulus_types::key::*;
 pub use command::*;

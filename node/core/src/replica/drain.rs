@@ -26,6 +26,7 @@ impl Replica {
         self.accept_pending_transfer();
         round.has_stored_entries_due |= self.has_stored_entries_due();
         loop {
+            self.send_proposals();
             while self.node.has_ready() {
                 let mut ready = self.node.ready();
                 last_ready = Some(ready.number());
@@ -87,10 +88,11 @@ impl Replica {
         }
     }
 
-    /// Marks all rounds up to `number` as durable. `ready` is the number of Raft's last `Ready` in that round.
-    pub fn persisted(&mut self, number: u64, ready: Option<u64>) {
+    /// Marks all rounds up to `number` as durable. `ready` is the number of Raft's last `Ready` in that round. Returns
+    /// whether the replica needs a [`Self::drain`]. Usually it does not, because its entries are not committed yet.
+    pub fn persisted(&mut self, number: u64, ready: Option<u64>) -> bool {
         if number < self.created_in_round {
-            return;
+            return false;
         }
         if self.undurable.is_some_and(|undurable| undurable <= number) {
             self.undurable = None;
@@ -99,6 +101,10 @@ impl Replica {
             self.node.on_persist_ready(ready);
             self.reseed();
         }
+        self.node.has_ready()
+            || self.election.pending_transfer.is_some()
+            || self.group == GroupId::MAP
+            || self.is_moving()
     }
 
     fn note_leadership(&mut self, now: Instant, ready: &Ready, round: &mut Round) {
@@ -150,7 +156,11 @@ impl Replica {
         let entries = ready.take_entries();
         let appended = self.node.mut_store().append(entries.iter().cloned());
         appended.expect("Raft appends contiguous entries");
-        write.entries.extend(entries);
+        if write.entries.is_empty() {
+            write.entries = entries;
+        } else {
+            write.entries.extend(entries);
+        }
         Ok(true)
     }
 
@@ -210,6 +220,7 @@ impl Replica {
             }
             self.entry_applied(now, position, &applied, round);
         }
+        self.write_back_if_urgent(state);
         self.node.advance_apply_to(self.applied().index);
         Ok(())
     }

@@ -54,14 +54,11 @@ impl Lease {
             return false;
         }
         let others = voters.iter().filter(|voter| **voter != leader.get());
-        let mut promised: Vec<Instant> = others.filter_map(|voter| self.promised.get(voter).copied()).collect();
-        promised.sort_unstable_by(|a, b| b.cmp(a));
+        let lease = election_timeout * 4 / 5;
+        let promised = others.filter_map(|voter| self.promised.get(voter)).filter(|sent| now < **sent + lease);
         // The leader counts toward the majority only if it is in this half of a joint configuration.
         let needed = (voters.len() / 2 + 1).saturating_sub(usize::from(voters.contains(&leader.get())));
-        match needed.checked_sub(1) {
-            None => true,
-            Some(last) => promised.get(last).is_some_and(|sent| now < *sent + election_timeout.mul_f64(0.8)),
-        }
+        promised.take(needed).count() == needed
     }
 
     /// Like [`Self::holds`], but also counts learners. Only for a planted bug.

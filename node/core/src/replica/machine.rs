@@ -54,7 +54,7 @@ impl Machine {
         Self::load(&MemoryState::default(), table).expect("an empty table is valid")
     }
 
-    /// Applies a committed entry.
+    /// Applies a committed entry. The state has all its records only after [`Self::write_back`].
     pub fn apply(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
         match self {
             Self::Map(machine) => {
@@ -65,7 +65,7 @@ impl Machine {
                     change::Entry::Configure(configure) => Applied::Configure(configure),
                 })
             }
-            Self::Partition(partition) => Ok(match partition.apply(state, index, entry)? {
+            Self::Partition(partition) => Ok(match partition.apply_lazily(state, index, entry)? {
                 Done::Nothing => Applied::Nothing,
                 Done::Write(outcome) => Applied::Write(outcome),
                 Done::Lock(applied) => Applied::Lock(applied),
@@ -77,6 +77,14 @@ impl Machine {
                 Done::Check(applied) => Applied::Check(applied),
                 Done::Restoring => Applied::Restoring,
             }),
+        }
+    }
+
+    /// Writes the records that only this machine has. Returns whether there were any.
+    pub fn write_back(&mut self, state: &mut dyn State) -> bool {
+        match self {
+            Self::Map(_) => false,
+            Self::Partition(partition) => partition.write_back(state),
         }
     }
 

@@ -25,6 +25,7 @@ mod drain;
 mod election;
 mod error;
 mod finish_queue;
+mod get;
 mod health;
 mod inspection;
 mod lease;
@@ -39,6 +40,7 @@ mod pace;
 mod pause;
 mod pending;
 mod persist;
+mod propose;
 mod proposed_holds;
 mod recent_txns;
 mod recover;
@@ -68,6 +70,7 @@ use crate::bugs::{Bug, planted};
 use crate::group::LogPosition;
 use crate::map::Wanted;
 use crate::message::{Body, PeerMessage};
+use crate::partition::Partition;
 use crate::replica::disk_state::Disks;
 use crate::replica::lease::Lease;
 use crate::replica::log::Log;
@@ -129,6 +132,11 @@ pub struct Replica {
     leases_extended_in_term: u64,
     /// Whether entries were applied since the [`GroupRecord`] was last written.
     unrecorded: bool,
+    /// Whether the state machine has written its delayed records since the last checkpoint.
+    has_written_back: bool,
+    has_applied_since_tick: bool,
+    /// Size of the proposed entries that Raft was not yet asked to send.
+    unsent_bytes: usize,
     /// The latest round with writes of this group, while it is not durable.
     undurable: Option<u64>,
     /// Whether this replica replaces a removed one and has no snapshot yet. It does not know what its predecessor
@@ -214,6 +222,9 @@ impl Replica {
             last_expiry_index: 0,
             leases_extended_in_term: 0,
             unrecorded: true,
+            has_written_back: false,
+            has_applied_since_tick: false,
+            unsent_bytes: 0,
             undurable: None,
             is_recreated,
             created_in_round: 0,
@@ -266,6 +277,14 @@ impl Replica {
     /// Returns the position of the last applied entry.
     pub fn applied(&self) -> LogPosition {
         self.node.store().applied()
+    }
+
+    /// Returns the state machine of a partition.
+    pub fn partition(&self) -> Option<&Partition> {
+        match &self.machine {
+            Machine::Partition(partition) => Some(partition),
+            Machine::Map(_) => None,
+        }
     }
 
     /// Returns the number of pending requests.

@@ -11,6 +11,7 @@ use crate::replica::Replica;
 use crate::replica::machine::Machine;
 use crate::replica::recover::Recovering;
 use crate::replica::round::{LeaderChange, Round};
+use crate::state::State;
 use crate::time::Instant;
 
 impl Replica {
@@ -72,7 +73,8 @@ impl Replica {
     }
 
     /// The replica as a restart would read it, so that a rebase and its replay run the same code.
-    pub(crate) fn into_recovering(mut self) -> Recovering {
+    pub(crate) fn into_recovering(mut self, state: &mut dyn State) -> Recovering {
+        self.write_back(state);
         let mut recovering = Recovering::new(self.group, None);
         recovering.generation = self.generation;
         recovering.log = std::mem::take(self.node.mut_store());

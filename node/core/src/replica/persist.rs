@@ -3,14 +3,37 @@
 use raft::eraftpb::HardState;
 
 use crate::group::Tombstone;
-use crate::replica::Replica;
 use crate::replica::recover::{GroupRecord, Recovering};
 use crate::replica::write::GroupWrite;
+use crate::replica::{DiskState, Replica};
 use crate::state::{State, TableId};
 
 impl Replica {
-    /// Writes the [`GroupRecord`] to the state. Must be called before every checkpoint.
+    /// Writes the records that only the state machine has. Must be called before the table is read as a whole.
+    pub(crate) fn write_back(&mut self, state: &mut dyn State) {
+        self.has_written_back |= self.machine.write_back(state);
+    }
+
+    /// Delays the write-back after an entry, unless the runtime needs it for its plans. It schedules a checkpoint only
+    /// if the state has changed, and on a nearly full disk it must know the size of that checkpoint.
+    pub(super) fn write_back_if_urgent(&mut self, state: &mut dyn State) {
+        self.has_applied_since_tick = true;
+        if !self.has_written_back || self.disks.own() != DiskState::Enough {
+            self.write_back(state);
+        }
+    }
+
+    /// Ends the delay of the write-back if no entry was applied since the last tick.
+    pub(crate) fn write_back_if_idle(&mut self, state: &mut dyn State) {
+        if !std::mem::take(&mut self.has_applied_since_tick) {
+            self.write_back(state);
+        }
+    }
+
+    /// Completes the state, also with the [`GroupRecord`]. Must be called before every checkpoint.
     pub fn record(&mut self, state: &mut dyn State) {
+        self.machine.write_back(state);
+        self.has_written_back = false;
         if !std::mem::take(&mut self.unrecorded) {
             return;
         }

@@ -191,6 +191,7 @@ impl Recovering {
         for entry in self.log.unapplied().filter(|entry| !entry.data.is_empty()) {
             machine.apply(state, entry.index, entry.data.clone())?;
         }
+        machine.write_back(state);
         match (&mut machine, plan) {
             (Machine::Partition(partition), _) => partition.clear_lock_queues(state)?,
             (Machine::Map(machine), Some(plan)) => machine.replace(state, &plan.map, plan.at_ms, &plan.message)?,

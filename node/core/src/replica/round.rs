@@ -35,6 +35,18 @@ pub struct Round {
     pub(crate) has_stored_entries_due: bool,
 }
 
+impl Round {
+    /// Makes room for the usual output of `groups` replicas. Messages are large, so growing lists would copy much.
+    pub(crate) fn reserve(&mut self, groups: usize) {
+        self.sends.reserve(2 * groups);
+        self.gated.reserve(groups);
+        self.writes.reserve(groups);
+        self.readies.reserve(groups);
+        self.replies.reserve(groups);
+        self.recorded.reserve(groups);
+    }
+}
+
 /// A group's leader as this member now sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderChange {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use annulus_types::id::RequestId;
 use annulus_types::key::Consistency;
-use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
 use crate::changes;
@@ -395,11 +394,6 @@ impl Replica {
     /// Builds an entry with the current partition clock and rules.
     pub(super) fn entry(&self, now: Instant, command: Command) -> Entry {
         Entry { clock_ms: self.clock_ms(now), rules: Rules::at_level(self.format_level), command }
-    }
-
-    pub(super) fn propose(&mut self, entry: Bytes) -> Option<LogPosition> {
-        self.node.propose(Vec::new(), entry.into()).ok()?;
-        Some(LogPosition { index: self.last_index(), term: self.term() })
     }
 
     /// Proposes an `Expire` entry when records are due or the clock must be logged. Only one is in flight at a time.

@@ -87,6 +87,11 @@ impl NodeRouter {
         deadline: Instant,
     ) -> Attempt<'_> {
         let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
+        if target == Target::Here
+            && let Some(reply) = self.lanes.get(self.parts.shared.lane_of(group), group, &operation)
+        {
+            return Attempt::Served(Some(reply));
+        }
         let is_write = operation.is_write();
         let waits_for_lock = operation.waits_for_lock();
         let until = deadline + REPLY_GRACE;
@@ -241,6 +246,8 @@ enum Attempt<'a> {
         cancel: CancelOnDrop<'a>,
         _waiting: Waiting,
     },
+    /// A get that needed no round.
+    Served(Option<Reply>),
     /// The queue of the lane or the link has no room.
     Busy,
     /// The link has not accepted the frame.
@@ -257,6 +264,7 @@ impl Future for Attempt<'_> {
                 cancel.is_armed = false;
                 reply.expect("every waiter gets a reply")
             }
+            Self::Served(reply) => reply.take().expect("a future is not polled after its end"),
             Self::Busy => Reply::Refused(Refusal::Busy),
             Self::NotSent => NOT_SENT,
         })

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! Any thread that runs a round also runs a tick that is due. The lane's own thread makes sure that no tick is late.
+//! Most gets need no round: their I/O thread locks the lane, and reads the key.
 //!
 //! # Invariants
 //!
@@ -26,12 +27,19 @@
 //! One lane per I/O thread would not help, because a connection carries keys of all partitions. Spinning instead of
 //! sleeping would take a CPU from other processes on the machine. If I/O threads become the bottleneck on a machine
 //! with many cores, lower the limit of 32 small requests in `inbox`.
+//!
+//! # Why rounds don't wait for more inputs
+//!
+//! Under load, inputs already collect while the threads are busy. Waiting for the running sync, or for up to a
+//! millisecond after it, saved neither syncs nor CPU time: the clients whose requests could join were waiting too.
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, TryLockError, Weak};
 use std::thread;
 use std::time::Duration;
 
+use annulus_core::id::GroupId;
+use annulus_core::lane::{Operation, Reply};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::inbox::{Inbox, InboxFull};
@@ -157,6 +165,17 @@ impl LaneHandle {
     /// Queues an input, and returns whether it is light. The caller must then call [`Self::drive`] or [`Self::wake`].
     pub(super) fn put(&self, input: LaneInput) -> Result<bool, InboxFull> {
         self.driver.inbox.put(input)
+    }
+
+    /// Serves a get on this thread, if the lane is free and the get needs no round. A producer may have found the lane
+    /// locked, so the caller must then call [`Self::drive`] if [`Self::has_work`].
+    pub(super) fn get(&self, group: GroupId, operation: &Operation) -> Option<Reply> {
+        self.driver.rounds.try_lock().ok()?.get(group, operation)
+    }
+
+    /// Whether a round would have work.
+    pub(super) fn has_work(&self) -> bool {
+        self.driver.has_work()
     }
 
     /// Processes the queued inputs, on this thread if they are light.

@@ -8,6 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use annulus_core::id::GroupId;
+use annulus_core::lane::{Operation, Reply};
 use tokio::sync::Notify;
 
 use super::driver::LaneHandle;
@@ -50,11 +52,27 @@ impl IoLanes {
         let handle = &self.inner.lanes[lane];
         if !handle.put(input)? {
             handle.wake();
-        } else if !self.inner.due[lane].replace(true) {
+        } else {
+            self.schedule(lane);
+        }
+        Ok(())
+    }
+
+    /// Returns the reply to a get that needs no round, unless another thread has locked the lane.
+    pub fn get(&self, lane: usize, group: GroupId, operation: &Operation) -> Option<Reply> {
+        let handle = matches!(operation, Operation::Get { .. }).then(|| &self.inner.lanes[lane])?;
+        let reply = handle.get(group, operation);
+        if handle.has_work() {
+            self.schedule(lane);
+        }
+        reply
+    }
+
+    fn schedule(&self, lane: usize) {
+        if !self.inner.due[lane].replace(true) {
             // The task runs after all tasks that are ready now.
             self.inner.any.notify_one();
         }
-        Ok(())
     }
 }
 

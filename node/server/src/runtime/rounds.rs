@@ -157,6 +157,14 @@ impl Rounds {
         Ok(())
     }
 
+    /// Returns the reply to a get that needs no round. While a tick is due, gets wait for it, so that they can't delay it.
+    pub(super) fn get(&self, group: GroupId, operation: &Operation) -> Option<Reply> {
+        let now = Some(self.clock.now()).filter(|now| *now < self.next_tick)?;
+        let mut reply = self.lane.get(now, group, operation)?;
+        self.intake.queued.add_reply(&mut reply);
+        Some(reply)
+    }
+
     /// Whether another round takes inputs; if not, the lane waits for the disk.
     pub(super) fn takes_inputs(&self) -> bool {
         self.lane.rounds_in_flight() < ROUNDS_IN_FLIGHT

@@ -76,10 +76,9 @@ impl World {
     }
 }
 
-/// Loads a partition from a member's replica, unless that is missing, blank or damaged.
-fn partition(member: &Member, group: GroupId) -> Option<(Partition, &dyn annulus_core::state::State)> {
+/// Returns the partition of a member's replica, unless that is missing, blank or damaged.
+fn partition(member: &Member, group: GroupId) -> Option<(&Partition, &dyn annulus_core::state::State)> {
     let lane = member.lane(group)?;
     let replica = lane.replica(group).filter(|replica| !replica.is_blank() && !replica.is_damaged())?;
-    let partition = Partition::load(lane.state(), replica.table()).expect("the state is readable");
-    Some((partition, lane.state()))
+    Some((replica.partition()?, lane.state()))
 }

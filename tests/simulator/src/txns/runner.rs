@@ -12,9 +12,8 @@ use std::time::Duration;
 
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Refusal, Reply};
+use annulus_core::partition::Many;
 use annulus_core::partition::txn::{Blocker, Command, Decision, Done, Outcome, Pointer};
-use annulus_core::partition::{Many, Partition};
-use annulus_core::state::MemoryState;
 use annulus_core::time::Instant;
 use annulus_core::txn::driver::{Driver, Input, Output};
 use annulus_core::txn::{
@@ -224,23 +223,20 @@ impl Process {
     pub fn count_waits(&self, group: GroupId, operation: &Operation, env: &mut Environment) {
         let lanes = self.lanes.len();
         let lane = &self.lanes[group.0 as usize % lanes].lane;
-        let Some(replica) = lane.replica(group).filter(|replica| replica.leads() && group != GroupId::MAP) else {
+        let Some(replica) = lane.replica(group).filter(|replica| replica.leads()) else {
             return;
         };
-        // A damaged partition holds no keys.
-        let empty = |_| Partition::load(&MemoryState::default(), replica.table()).expect("an empty table is valid");
-        let load = || Partition::load(lane.state(), replica.table()).unwrap_or_else(empty);
+        let Some(partition) = replica.partition() else { return };
         let fault = match operation {
-            Operation::Get { key, .. } if load().hides(key).is_some() => Fault::ReadWaited,
+            Operation::Get { key, .. } if partition.hides(key).is_some() => Fault::ReadWaited,
             Operation::GetMany { keys, .. } => {
-                let partition = load();
                 if !keys.iter().any(|key| partition.hides(key).is_some()) {
                     return;
                 }
                 Fault::ReadWaited
             }
-            Operation::Write(write) if load().holds_key(&write.key).is_some() => Fault::WriteWaited,
-            Operation::Txn(Command::Prepare(prepare)) => match load().blocks_part(&prepare.part, prepare.priority) {
+            Operation::Write(write) if partition.holds_key(&write.key).is_some() => Fault::WriteWaited,
+            Operation::Txn(Command::Prepare(prepare)) => match partition.blocks_part(&prepare.part, prepare.priority) {
                 Some(Blocker { by, waits: true, .. }) if by.id.name != prepare.id.name => Fault::TxnWaited,
                 _ => return,
             },

@@ -8,7 +8,7 @@ use crate::partition::check::audit::Audit;
 use crate::partition::check::codec::{decode_progress, encode_progress};
 use crate::partition::check::command::{Applied, COUNT_BYTES, Command, Progress, Status, Verdict};
 use crate::partition::machine::{Error, Partition};
-use crate::partition::record::{CHECK_KEY, measure};
+use crate::partition::record::{CHECK_KEY, META, measure};
 use crate::partition::tallies::Counting;
 use crate::state::State;
 
@@ -106,7 +106,13 @@ impl Partition {
     pub(in crate::partition) fn check_tallies(&self, state: &dyn State) -> Result<(), Error> {
         assert_eq!(self.load_checks(state)?, self.checks, "the progress of checks matches its record");
         let (mut audit, mut is_changed) = (Audit::default(), false);
-        state.range(self.table, &[], None, &mut |key, value| {
+        let from: &[u8] = if self.has_unwritten {
+            audit.add(&[META], &self.meta.encode());
+            &[META, 0]
+        } else {
+            &[]
+        };
+        state.range(self.table, from, None, &mut |key, value| {
             is_changed |= key[0] == 0xfe;
             audit.add(key, value);
             ControlFlow::Continue(())

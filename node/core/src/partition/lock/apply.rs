@@ -119,7 +119,8 @@ impl Partition {
             }
             Ok(())
         })?;
-        self.put_meta(state);
+        self.has_unwritten = true;
+        self.write_back(state);
         Ok(())
     }
 
@@ -152,7 +153,7 @@ impl Partition {
         self.meta.waiting += lock.waiting() as u64;
         if lock.expiry_ms.is_none() {
             lock.expiry_ms = Some(next);
-            state.put(self.table, expiry_key(LOCK_EXPIRY, next, &key), Bytes::new());
+            state.insert(self.table, expiry_key(LOCK_EXPIRY, next, &key), Bytes::new());
             self.next_expiry_ms = self.next_expiry_ms.min(next);
         }
         let mut writer = Writer::with_capacity(128 * (1 + lock.holders.len() + lock.waiting.len()));

@@ -62,7 +62,7 @@ impl Partition {
         if let Some(outcome) = self.known_attempt(state, &id, &digest)? {
             return Ok(outcome);
         }
-        if let Some(Blocker { by, .. }) = self.holds.blocker_of(&part, &resources(&part), 0) {
+        if let Some(Blocker { by, .. }) = self.blocks_part(&part, 0) {
             return Ok(Outcome::Blocked { by, waits: true });
         }
         if let Some(refused) = self.refused_by_fence(state, &part)? {
@@ -116,7 +116,7 @@ impl Partition {
             return Ok(Outcome::TooManyOpen);
         }
         self.abort_earlier_attempts(state, &id, released)?;
-        if let Some(Blocker { by, waits, .. }) = self.holds.blocker_of(&part, &resources(&part), priority) {
+        if let Some(Blocker { by, waits, .. }) = self.blocks_part(&part, priority) {
             return Ok(Outcome::Blocked { by, waits: waits || is_patient });
         }
         if let Some(refused) = self.refused_by_fence(state, &part)? {
@@ -138,9 +138,27 @@ impl Partition {
         let stage = Stage::Prepared { index, holds, part };
         let record =
             OpenRecord { priority, digest, anchor, participants: participants.clone(), since_ms, state: stage };
-        state.put(self.table, txn_key(OPEN_TXN, &id), record.encode());
-        self.holds.insert(id, Open::new(record));
+        self.add_open(state, id, record);
         Ok(Outcome::Prepared(Prepared { holds, failed, then, otherwise, participants }))
+    }
+
+    /// Opens an attempt that is not open.
+    pub(super) fn add_open(&mut self, state: &mut dyn State, id: Id, record: OpenRecord) {
+        let is_unwritten = self.holds.may_delay(&record);
+        if !is_unwritten {
+            state.insert(self.table, txn_key(OPEN_TXN, &id), record.encode());
+        }
+        self.has_unwritten |= is_unwritten;
+        self.holds.insert(id, Open { is_unwritten, ..Open::new(record) });
+    }
+
+    /// Removes an open attempt with its record, and adds its holds to `released`.
+    pub(super) fn remove_open(&mut self, state: &mut dyn State, id: &Id, released: &mut Vec<Resource>) {
+        let Some(open) = self.holds.remove(id) else { return };
+        if !open.is_unwritten {
+            state.delete(self.table, txn_key(OPEN_TXN, id));
+        }
+        released.extend(open.resources.into_iter().map(|(resource, _)| resource));
     }
 
     /// Aborts earlier attempts of the same coordinator. A coordinator retries only after the anchor has confirmed the
@@ -530,7 +548,12 @@ impl Partition {
 
     /// Panics if the in-memory indexes differ from the records.
     pub(in crate::partition) fn check_txns(&self, state: &dyn State) -> Result<(), Error> {
-        let is_consistent = self.load_holds(state)? == self.holds || planted(Bug::ResolveAppliedTwice);
+        let mut holds = self.load_holds(state)?;
+        for (id, open) in self.holds.iter().filter(|(_, open)| open.is_unwritten) {
+            assert!(self.has_unwritten && holds.get(id).is_none(), "an unwritten attempt has no older record");
+            holds.insert(id.clone(), open.clone());
+        }
+        let is_consistent = holds == self.holds || planted(Bug::ResolveAppliedTwice);
         assert!(is_consistent, "the holds match the open transactions");
         let (deadlines, count) = self.load_deadlines(state)?;
         assert_eq!(count, self.meta.finished, "finished transactions are counted");

@@ -6,11 +6,9 @@ use bytes::Bytes;
 use crate::bugs::{Bug, planted};
 use crate::partition::command::Change;
 use crate::partition::machine::{Error, Partition};
-use crate::partition::record::{OPEN_TXN, txn_key};
 use crate::partition::txn::apply::incremented;
 use crate::partition::txn::command::{Action, Applied, Decision, FinishResult, FinishStep, Id, Outcome, Resource};
 use crate::partition::txn::deadlines::UNKNOWN_DIGEST;
-use crate::partition::txn::holds::Open;
 use crate::partition::txn::record::{FinishedRecord, OpenRecord, State as Stage};
 use crate::state::State;
 
@@ -64,10 +62,9 @@ impl Partition {
                     released.append(&mut self.holds.free(id));
                     return Ok(FinishResult::Decided(decision));
                 }
-                released.append(&mut self.holds.remove(id));
+                self.remove_open(state, id, released);
                 if decision == Decision::Abort {
                     // An abort needs no list of participants. Those that still have holds query the anchor.
-                    state.delete(self.table, txn_key(OPEN_TXN, id));
                     let digest = record.digest;
                     self.finish(state, id, FinishedRecord { decision, digest, results: None, deadline_ms: 0 })?;
                 } else {
@@ -112,8 +109,7 @@ impl Partition {
         let OpenRecord { priority, digest, anchor, ref participants, .. } = *record;
         let (participants, stage) = (participants.clone(), Stage::Decided { decision, results });
         let record = OpenRecord { priority, digest, anchor, participants, since_ms, state: stage };
-        state.put(self.table, txn_key(OPEN_TXN, id), record.encode());
-        self.holds.insert(id.clone(), Open::new(record));
+        self.add_open(state, id.clone(), record);
     }
 
     pub(super) fn resolve(
@@ -144,8 +140,7 @@ impl Partition {
             released.append(&mut self.holds.free(id));
             return Ok(FinishResult::Done);
         }
-        released.append(&mut self.holds.remove(id));
-        state.delete(self.table, txn_key(OPEN_TXN, id));
+        self.remove_open(state, id, released);
         let record = FinishedRecord { decision, digest: record.digest, results: None, deadline_ms: 0 };
         self.finish(state, id, record)?;
         Ok(FinishResult::Done)
@@ -163,8 +158,7 @@ impl Partition {
         let open = self.read_open(state, id)?;
         let Stage::Decided { decision, results } = open.state.clone() else { return Ok(FinishResult::Unknown) };
         let digest = open.digest;
-        self.holds.remove(id);
-        state.delete(self.table, txn_key(OPEN_TXN, id));
+        self.remove_open(state, id, &mut Vec::new());
         self.finish(state, id, FinishedRecord { decision, digest, results, deadline_ms: 0 })?;
         Ok(FinishResult::Done)
     }

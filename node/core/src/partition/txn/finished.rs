@@ -32,7 +32,7 @@ pub(super) fn finished(id: Id, record: FinishedRecord) -> Finished {
 }
 
 impl Partition {
-    /// Stores the outcome of an attempt and schedules its expiry.
+    /// Stores the outcome of an attempt that has none yet, and schedules its expiry.
     pub(super) fn finish(&mut self, state: &mut dyn State, id: &Id, record: FinishedRecord) -> Result<(), Error> {
         if self.meta.finished >= MAX_FINISHED {
             self.forget_oldest_finished(state)?;
@@ -47,10 +47,10 @@ impl Partition {
         let record = FinishedRecord { deadline_ms, ..record }.encode();
         if id.name.is_made_up() {
             self.deadlines.add(&id.name, deadline_ms);
-            state.put(self.table, expiry, record);
+            state.insert(self.table, expiry, record);
         } else {
-            state.put(self.table, expiry, Bytes::new());
-            state.put(self.table, key, record);
+            state.insert(self.table, expiry, Bytes::new());
+            state.insert(self.table, key, record);
         }
         self.meta.finished += 1;
         self.next_expiry_ms = self.next_expiry_ms.min(deadline_ms);
@@ -59,14 +59,14 @@ impl Partition {
 
     /// Returns the record of a finished attempt.
     pub(super) fn read_finished(&self, state: &dyn State, id: &Id) -> Result<Option<FinishedRecord>, Error> {
-        let key = txn_key(FINISHED_TXN, id);
+        let key = || txn_key(FINISHED_TXN, id);
         let mut record = None;
         if id.name.is_made_up() {
             for deadline_ms in self.deadlines.of(&id.name) {
-                record = record.or(state.get(self.table, &expiry_key(FINISHED_TXN_EXPIRY, deadline_ms, &key))?);
+                record = record.or(state.get(self.table, &expiry_key(FINISHED_TXN_EXPIRY, deadline_ms, &key()))?);
             }
         } else {
-            record = state.get(self.table, &key)?;
+            record = state.get(self.table, &key())?;
         }
         record.map(FinishedRecord::decode).transpose().map_err(|source| self.damaged(source))
     }

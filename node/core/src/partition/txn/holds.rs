@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use annulus_types::id::PartitionId;
 use annulus_types::txn::Name;
+use bytes::Bytes;
 
 use crate::partition::fence::Fence;
 use crate::partition::txn::command::{Id, Part, Pointer, Resource};
@@ -24,6 +25,11 @@ pub struct Blocker {
 /// Records of open attempts up to this size are cached, because the decision needs them soon.
 const MAX_REMEMBERED_BYTES: usize = 16 * 1024;
 
+/// Only this many attempts of up to this size are [unwritten](Open::is_unwritten). So a checkpoint needs little more
+/// memory and disk space than its overlay shows.
+const MAX_UNWRITTEN: usize = 64;
+const MAX_UNWRITTEN_BYTES: usize = 2048;
+
 /// In-memory summary of an open attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Open {
@@ -39,6 +45,8 @@ pub struct Open {
     pub(super) token: Option<u64>,
     /// The cached record, if it is small.
     pub(super) record: Option<Arc<OpenRecord>>,
+    /// Whether the cached record is the only one, and the state has none.
+    pub(super) is_unwritten: bool,
 }
 
 impl Open {
@@ -51,7 +59,7 @@ impl Open {
             State::Decided { .. } => (true, Vec::new(), None, 0),
         };
         let record = (bytes <= MAX_REMEMBERED_BYTES).then(|| Arc::new(record));
-        Self { anchor, priority, since_ms, is_decided, resources, token, record }
+        Self { anchor, priority, since_ms, is_decided, resources, token, record, is_unwritten: false }
     }
 }
 
@@ -89,6 +97,23 @@ impl Holds {
         self.open.range(id(0, 0)..=id(u64::MAX, u32::MAX))
     }
 
+    /// Whether the record of another attempt may stay out of the state for now.
+    pub(super) fn may_delay(&self, record: &OpenRecord) -> bool {
+        let bytes = match &record.state {
+            State::Prepared { part, .. } => part.bytes(),
+            State::Decided { results, .. } => results.as_ref().map_or(0, Bytes::len),
+        };
+        bytes <= MAX_UNWRITTEN_BYTES && self.len() < MAX_UNWRITTEN
+    }
+
+    /// Returns the records that the state lacks, and counts them as written.
+    pub(crate) fn take_unwritten(&mut self) -> impl Iterator<Item = (&Id, &OpenRecord)> {
+        self.open.iter_mut().filter_map(|(id, open)| {
+            let is_unwritten = std::mem::take(&mut open.is_unwritten);
+            is_unwritten.then(|| (id, open.record.as_deref().expect("a small record is cached")))
+        })
+    }
+
     /// Adds an attempt and its holds.
     pub fn insert(&mut self, id: Id, open: Open) {
         for (resource, exclusive) in &open.resources {
@@ -100,9 +125,9 @@ impl Holds {
         self.open.insert(id, open);
     }
 
-    /// Removes an attempt and returns its holds.
-    pub fn remove(&mut self, id: &Id) -> Vec<Resource> {
-        let Some(open) = self.open.remove(id) else { return Vec::new() };
+    /// Removes an attempt and its holds.
+    pub fn remove(&mut self, id: &Id) -> Option<Open> {
+        let open = self.open.remove(id)?;
         for (resource, _) in &open.resources {
             if let Some(holders) = self.held.get_mut(resource) {
                 holders.retain(|(holder, _)| holder != id);
@@ -111,13 +136,13 @@ impl Holds {
                 }
             }
         }
-        open.resources.into_iter().map(|(resource, _)| resource).collect()
+        Some(open)
     }
 
     /// Releases the holds but leaves the attempt open. Only for a planted bug.
     pub fn free(&mut self, id: &Id) -> Vec<Resource> {
-        let Some(open) = self.open.get(id).cloned() else { return Vec::new() };
-        let held = self.remove(id);
+        let Some(open) = self.remove(id) else { return Vec::new() };
+        let held = open.resources.iter().map(|(resource, _)| resource.clone()).collect();
         self.open.insert(id.clone(), Open { resources: Vec::new(), ..open });
         held
     }
@@ -170,10 +195,9 @@ impl Holds {
 /// Returns the holds that a part needs: its keys, locks and fence. A key is held exclusively if either branch writes
 /// it.
 pub fn resources(part: &Part) -> Vec<(Resource, bool)> {
-    let mut resources = BTreeMap::new();
-    let mut hold = |resource: Resource, exclusively: bool| {
-        *resources.entry(resource).or_insert(false) |= exclusively;
-    };
+    let count = part.conditions.len() + part.locks.len() + part.then.len() + part.otherwise.len();
+    let mut resources = Vec::with_capacity(count + usize::from(part.fence.is_some()));
+    let mut hold = |resource: Resource, exclusively: bool| resources.push((resource, exclusively));
     for condition in &part.conditions {
         hold(Resource::Key(condition.key.bytes().clone()), false);
     }
@@ -186,5 +210,9 @@ pub fn resources(part: &Part) -> Vec<(Resource, bool)> {
     if let Some(fence) = &part.fence {
         hold(Resource::Fence(fence.lock.bytes().clone()), false);
     }
-    resources.into_iter().collect()
+    // An exclusive hold sorts first, and replaces the shared ones of its resource.
+    resources
+        .sort_unstable_by(|(a, is_a_exclusive), (b, is_b_exclusive)| (a, is_b_exclusive).cmp(&(b, is_a_exclusive)));
+    resources.dedup_by(|(later, _), (first, _)| later == first);
+    resources
 }

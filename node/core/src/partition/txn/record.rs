@@ -53,7 +53,7 @@ pub struct FinishedRecord {
 }
 
 impl OpenRecord {
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(256);
         writer.u8(VERSION);
         writer.u64(self.priority);

@@ -246,6 +246,8 @@ impl Run {
             self.handle(Event::Time(4, u8::MAX, false));
             self.handle(Event::SettleWithout(0));
         }
+        // Idle replicas write their delayed records.
+        self.handle(Event::Time(2, u8::MAX, false));
         let states: Vec<_> = self
             .world
             .members

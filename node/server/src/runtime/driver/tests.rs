@@ -119,6 +119,9 @@ struct Io {
 
 impl Io {
     async fn submit(&self, group: GroupId, operation: Operation) -> Reply {
+        if let Some(reply) = self.lanes.get(0, group, &operation) {
+            return reply;
+        }
         let until = self.clock.now() + 2 * LONG;
         let waits_for = WaitsFor { is_write: operation.is_write(), forwarded_to: None, until };
         let (waiting, receiver) = self.waiters.wait(waits_for);
@@ -154,6 +157,8 @@ async fn burst(thread: u16, number: usize, io: &Io) {
         let operation = match (number + at) % 17 {
             0 => scan(),
             1 => put(&format!("large-{thread}-{at}"), 8 << 10),
+            // A get locks the lane without a round.
+            2..=5 => Operation::Get { key: Key::new("first".into()).unwrap(), consistency: Consistency::Stale },
             _ => put(&format!("key-{thread}-{at}"), 100),
         };
         tasks.push(tokio::task::spawn_local(async move { io.submit(group, operation).await }));
@@ -162,7 +167,10 @@ async fn burst(thread: u16, number: usize, io: &Io) {
         let reply = task.await.unwrap();
         // `Busy` is valid, because the overlay can fill faster than checkpoints write it.
         let is_busy = matches!(reply, Reply::Refused(Refusal::Busy));
-        assert!(is_busy || matches!(reply, Reply::Write(Outcome::Written { .. }) | Reply::Scan(_)), "{reply:?}");
+        assert!(
+            is_busy || matches!(reply, Reply::Write(Outcome::Written { .. }) | Reply::Scan(_) | Reply::Get(Some(_))),
+            "{reply:?}"
+        );
     }
 }
 
