@@ -80,6 +80,8 @@ pub struct Partition {
     /// The partition clock when the machine was loaded.
     pub(super) loaded_ms: u64,
     pub(super) holds: txn::Holds,
+    /// A recovery may have probed the attempts that were prepared up to this version. It is not replicated.
+    pub(super) probed_until: u64,
     /// Index of the finished transactions that have generated names.
     pub(super) deadlines: txn::Deadlines,
     /// Expiry key of the last finished transaction that was evicted, or empty.
@@ -109,6 +111,7 @@ impl Partition {
             next_expiry_ms: u64::MAX,
             loaded_ms: meta.clock_ms,
             holds: txn::Holds::default(),
+            probed_until: 0,
             deadlines: txn::Deadlines::default(),
             oldest_finished: Bytes::new(),
             changes: Vec::new(),
@@ -121,6 +124,7 @@ impl Partition {
         partition.moments = partition.load_moments(state)?;
         partition.restore = partition.load_restore(state)?;
         partition.holds = partition.load_holds(state)?;
+        partition.probed_until = partition.last_prepared(state)?;
         (partition.deadlines, _) = partition.load_deadlines(state)?;
         if !is_counted {
             partition.meta.bytes = partition.count_bytes(state)?;

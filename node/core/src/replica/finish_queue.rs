@@ -48,8 +48,8 @@ impl FinishQueue {
         self.queue.push(waiting);
     }
 
-    /// Whether one of the steps reports that this attempt is committed with all conditions met. Its coordinator has learned this from all
-    /// partitions, so it is certain.
+    /// Whether one of the steps reports that this attempt is committed with all conditions met. That is certain, unless a recovery
+    /// has sent it to the anchor.
     pub fn commits(&self, id: &Id) -> bool {
         let commits = |step: &FinishStep| match step {
             FinishStep::Decide { id: decided, decision, .. } | FinishStep::Resolve { id: decided, decision } => {

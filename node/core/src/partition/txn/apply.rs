@@ -44,7 +44,10 @@ impl Partition {
                 }
                 outcome
             }
-            Command::Probe(id) => self.probe(state, id)?,
+            Command::Probe(id) => {
+                self.probed_until = index;
+                self.probe(state, id)?
+            }
             Command::Finish(steps) => return self.finish_all(state, steps),
         };
         Ok(Applied { outcome, released, written })
@@ -305,15 +308,24 @@ impl Partition {
     }
 
     /// Returns the version that `key` will have if the attempt commits with `then`. Returns `Some(None)` if it deletes
-    /// the key, and `None` if it does not change it.
+    /// the key. Returns `None` if it does not change the key, or if the decision may be that of a recovery: at the
+    /// anchor, the coordinator's abort can still precede it.
     fn pending_version(&self, state: &dyn State, id: &Id, key: &Key) -> Result<Option<Option<u64>>, Error> {
         let record = self.read_open(state, id)?;
         let Stage::Prepared { index, part, .. } = &record.state else { return Ok(None) };
+        if record.anchor.group() == self.table.group && *index <= self.probed_until {
+            return Ok(None);
+        }
         Ok(part.then.iter().find(|action| action.key() == key).and_then(|action| match action {
             Action::Put { .. } | Action::Update { .. } | Action::Increment { .. } => Some(Some(*index)),
             Action::Delete { .. } => Some(None),
             Action::Get { .. } => None,
         }))
+    }
+
+    /// Returns the version of the last prepare that is not decided, or 0.
+    pub(in crate::partition) fn last_prepared(&self, state: &dyn State) -> Result<u64, Error> {
+        Ok(self.open_attempts(state)?.iter().filter_map(|attempt| attempt.prepared).max().unwrap_or(0))
     }
 
     /// Whether this attempt is open or finished.
