@@ -70,7 +70,7 @@ const VERSION_WITHOUT_LEVEL: u8 = 2;
 pub const HEADER_BYTES: usize = 8;
 /// Largest payload that is sent or accepted, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
-/// The average size of an append of a small value and of its acknowledgement is a little above this.
+/// Estimated size of an item, from which a reader guesses the number of items in a frame.
 const USUAL_ITEM_BYTES: usize = 128;
 const MAX_RESERVED_ITEMS: usize = 64;
 const HELLO: u8 = 1;

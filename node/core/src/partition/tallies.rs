@@ -106,7 +106,8 @@ impl<'a> Counting<'a> {
         self.change
     }
 
-    /// Counts a change of a record. `is_new` is set if the key has no record. Returns whether that is known now.
+    /// Counts a change of a record. With `is_new`, the caller knows that the key has no record yet. Returns `true` if
+    /// the key certainly had none.
     fn replace(&mut self, table: TableId, key: &[u8], value: Option<&[u8]>, is_new: bool) -> bool {
         let read = self.reads.get_mut().iter_mut().find_map(|read| read.take_if(|(read, _)| read.is(key)));
         let known = read.map(|(_, old)| old).or(is_new.then_some(None));

@@ -1,5 +1,6 @@
 //! Records that change with almost every entry, and are therefore written to the state only when it needs them: the
-//! meta record, and the records of open transactions. Most transactions end before that, and never get a record.
+//! meta record, and the records of open transactions. An idle replica also writes them. Under load, most transactions
+//! end before either happens, and their open record is never written.
 //!
 //! # Invariants
 //!

@@ -14,8 +14,8 @@ impl Replica {
         self.has_written_back |= self.machine.write_back(state);
     }
 
-    /// Delays the write-back after an entry, unless the runtime needs it for its plans. It schedules a checkpoint only
-    /// if the state has changed, and on a nearly full disk it must know the size of that checkpoint.
+    /// Writes the delayed records in two cases. The first change after a checkpoint must reach the state, because the
+    /// runtime starts no checkpoint otherwise. On a nearly full disk, the runtime must know the size of the next one.
     pub(super) fn write_back_if_urgent(&mut self, state: &mut dyn State) {
         self.has_applied_since_tick = true;
         if !self.has_written_back || self.disks.own() != DiskState::Enough {

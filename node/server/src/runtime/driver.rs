@@ -31,7 +31,7 @@
 //! # Why rounds don't wait for more inputs
 //!
 //! Under load, inputs already collect while the threads are busy. Waiting for the running sync, or for up to a
-//! millisecond after it, saved neither syncs nor CPU time: the clients whose requests could join were waiting too.
+//! millisecond after it, saved neither syncs nor CPU time with 64 clients on two cores.
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, TryLockError, Weak};

@@ -106,6 +106,7 @@ impl Partition {
     pub(in crate::partition) fn check_tallies(&self, state: &dyn State) -> Result<(), Error> {
         assert_eq!(self.load_checks(state)?, self.checks, "the progress of checks matches its record");
         let (mut audit, mut is_changed) = (Audit::default(), false);
+        // The stored meta record may be outdated. Then use the one in memory, and read from the next key.
         let from: &[u8] = if self.has_unwritten {
             audit.add(&[META], &self.meta.encode());
             &[META, 0]
