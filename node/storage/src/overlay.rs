@@ -19,7 +19,7 @@ use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
 use super::tables::{StoredTable, Tables};
 
 /// Memory overhead of a record: two handles, their reference counts, the key's prefix and a share of the tree's nodes.
-const RECORD_OVERHEAD_BYTES: usize = 152;
+const RECORD_OVERHEAD_BYTES: usize = 176;
 /// Memory overhead of a table.
 const TABLE_OVERHEAD_BYTES: usize = 128;
 
