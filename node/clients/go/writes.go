@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 )
 
@@ -119,7 +120,7 @@ func (w *writes) Increment(ctx context.Context, key string, by int64) (int64, er
 
 // Transaction starts a transaction: conditions and operations that the store applies atomically.
 func (w *writes) Transaction() *Transaction {
-	return &Transaction{store: w, id: "txn-" + randomName()}
+	return &Transaction{store: w, id: newTransactionID()}
 }
 
 // write sends an operation with the fence. Under a lock, it sends nothing after the lock is lost.
@@ -177,6 +178,11 @@ func randomName() string {
 		panic(err) // Since Go 1.24, the package does this itself.
 	}
 	return hex.EncodeToString(bits[:])
+}
+
+// newTransactionID returns an id that starts with the time, so that the store keeps recent outcomes together.
+func newTransactionID() string {
+	return fmt.Sprintf("txn-%08x%s", uint32(time.Now().Unix()), randomName()[8:])
 }
 
 // versionOf reads the version of a key.

@@ -245,7 +245,7 @@ pub(super) async fn txn(edge: &Edge, parts: Parts, body: &mut Incoming) -> Resul
     let time = time(edge, query);
     // An invalid timeout or body is left for the store to reject.
     let is_timed = query::is_timed(query);
-    let read = Txn::read(body.clone(), || format!("txn-{:032x}", rand::random::<u128>()));
+    let read = Txn::read(body.clone(), crate::txn::id::new_id);
     // Adding an id copies the body, so drop the original here.
     let (body, id, key, safety, is_timed) = match read.ok_or(body) {
         Ok(Txn { body, id: Some(id), key }) => (body, Some(id), key, Safety::Transaction, is_timed),

@@ -8,7 +8,7 @@
 //!                                        └─ timeout ─────────────▶ TxnConflict, OutcomeUnknown
 //! ```
 //!
-//! Each transaction has an id, which is random by default. The store applies an id only once, so the client can retry
+//! Each transaction has an id, which the client generates by default. The store applies an id only once, so the client can retry
 //! on any member after a lost response. A read-only transaction without an explicit id is a snapshot read, which the
 //! store does not record. See `docs/transactions.md#commit-protocol` for the server side.
 //!
@@ -28,6 +28,7 @@
 
 mod body;
 mod done;
+pub(crate) mod id;
 mod list;
 mod request;
 mod sending;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::body::{self, Operation};
 use super::done::{Done, Outcome, Report};
+use super::id::new_id;
 use super::sending::Submission;
 use crate::client::Client;
 use crate::error::{Error, Result, invalid, unexpected_read};
@@ -120,9 +121,7 @@ impl Branch {
 
 impl Request {
     fn new(client: Client) -> Self {
-        // The prefix distinguishes it from ids that the store generates.
-        let id = format!("txn-{:032x}", rand::random::<u128>());
-        Self { client, body: Txn::default(), id, fence: None, store: None, deadline: None, fault: None }
+        Self { client, body: Txn::default(), id: new_id(), fence: None, store: None, deadline: None, fault: None }
     }
 
     /// Parses the JSON format of the HTTP API: `{"if":[…],"then":[…],"else":[…]}`.

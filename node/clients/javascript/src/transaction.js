@@ -72,7 +72,7 @@ export class Outcome {
 export class Transaction {
   #store;
   #id;
-  #newId = `txn-${randomName()}`;
+  #newId = generateId();
   /** @type {Record<string, any>[]} */
   #conditions = [];
   /** @type {Operation[]} */
@@ -278,4 +278,10 @@ function toNumber(sum) {
   const number = Number(sum);
   if (Number.isSafeInteger(number)) return number;
   throw new RangeError(`the sum is ${sum} and was stored, but a number cannot represent it; add a BigInt to get a BigInt`);
+}
+
+/** Returns an id that starts with the time, so that the store keeps recent outcomes together. */
+function generateId() {
+  const seconds = (Date.now() / 1000) >>> 0;
+  return `txn-${seconds.toString(16).padStart(8, '0')}${randomName().slice(8)}`;
 }

@@ -263,6 +263,7 @@ test('a transaction returns what each operation returns', async (t) => {
   assert.throws(() => repeated.results, OutcomeUnknown);
   const { id, ...sent } = fake.received[0].json;
   assert.match(id, /^txn-[0-9a-f]{32}$/);
+  assert.ok(Math.abs(parseInt(id.slice(4, 12), 16) - Date.now() / 1000) < 600, 'the id starts with the time');
   assert.deepEqual(sent, {
     if: [
       { key: 'a', value: '1' },

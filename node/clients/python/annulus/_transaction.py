@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
@@ -15,6 +16,11 @@ from ._retry import Effect, Request, random_name
 from ._wire import Data, Item, pack, to_text, unpack
 
 Self = TypeVar("Self", bound="TransactionBuilder")
+
+
+def _generate_id() -> str:
+    """Returns an id that starts with the time, so that the store keeps recent outcomes together."""
+    return f"txn-{int(time.time()) % 2**32:08x}{random_name()[8:]}"
 
 
 class HeldLock(Protocol):
@@ -70,7 +76,7 @@ class TransactionBuilder:
     def __init__(self, id: str | None) -> None:
         self._id = id if id is None else _arguments.matching("id", id, r"[0-9A-Za-z._-]{1,64}", "1 to 64 letters, digits and `._-`")
         self._first_key: bytes | None = None
-        self._new_id = f"txn-{random_name()}"
+        self._new_id = _generate_id()
         self._conditions: list[dict[str, Any]] = []
         self._then: list[dict[str, dict[str, Any]]] = []
         self._else: list[dict[str, dict[str, Any]]] = []

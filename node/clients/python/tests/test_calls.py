@@ -301,6 +301,7 @@ class Operations(unittest.TestCase):
             self.assertTrue(done.committed)
             self.assertRaises(OutcomeUnknown, lambda: done.results)
             sent = fake.next().json
+            self.assertAlmostEqual(int(sent["id"][4:12], 16), time.time(), delta=600)
             self.assertRegex(sent.pop("id"), "^txn-[0-9a-f]{32}$")
             self.assertEqual(
                 sent,
