@@ -126,10 +126,12 @@ pub enum Bug {
     StoredEntriesEmpty,
     /// A request ends with the rejection of its last attempt, although an earlier attempt had an unknown outcome.
     UnknownOutcomeForgotten,
+    /// A partition does not find the outcomes that share a record.
+    BatchedOutcomeIgnored,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 48] = [
+pub const ALL: [(&str, Bug); 49] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -178,6 +180,7 @@ pub const ALL: [(&str, Bug); 48] = [
     ("difference-ignored", Bug::DifferenceIgnored),
     ("stored-entries-empty", Bug::StoredEntriesEmpty),
     ("unknown-outcome-forgotten", Bug::UnknownOutcomeForgotten),
+    ("batched-outcome-ignored", Bug::BatchedOutcomeIgnored),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -6,7 +6,6 @@ use crate::codec::{Reader, Result, Writer};
 use crate::group::Configure;
 use crate::partition::codec::{read_fenced, read_write, write_fenced, write_write};
 use crate::partition::command::{Change, Write};
-use crate::partition::lock::codec::{read_command, write_command};
 use crate::partition::{check, lock, moment, restore, txn};
 
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
@@ -27,12 +26,18 @@ pub enum Rules {
     First,
     /// Rules from format level 3 on: a lock can be released twice, and fences are removed early if there are many.
     Second,
+    /// Rules from format level 11 on: the outcomes of transactions with generated names share records.
+    Third,
 }
 
 impl Rules {
     /// The newest rules that all members of a store with this format level know.
     pub fn at_level(level: u16) -> Self {
-        if level >= 3 { Self::Second } else { Self::First }
+        match level {
+            0..3 => Self::First,
+            3..11 => Self::Second,
+            11.. => Self::Third,
+        }
     }
 }
 
@@ -57,9 +62,45 @@ pub enum Command {
     Restore(restore::Command),
     /// Count the records, or compare the replicas. Requires format level 8.
     Check(check::Command),
+    /// Apply a command that [can take steps](Command::can_take_steps), and then finish transactions. Requires format level 11.
+    WithSteps(Box<Command>, Vec<txn::FinishStep>),
 }
 
 impl Command {
+    /// Whether finish steps can share the entry of this command.
+    pub fn can_take_steps(&self) -> bool {
+        matches!(self, Self::Write(_) | Self::Lock(_) | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)))
+    }
+
+    /// Returns the command without the finish steps that share its entry.
+    pub fn without_steps(&self) -> &Self {
+        if let Self::WithSteps(command, _) = self { command } else { self }
+    }
+
+    /// Returns the size of the keys and values of a write or a transaction.
+    pub(crate) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Write(Write { key, change: Change::Put { value, .. } | Change::Update { value }, .. }) => {
+                key.bytes().len() + value.len()
+            }
+            Self::Write(write) => write.key.bytes().len(),
+            Self::Txn(txn::Command::Alone(txn::Alone { part, .. })) => part.bytes(),
+            Self::Txn(txn::Command::Prepare(prepare)) => prepare.part.bytes(),
+            Self::WithSteps(command, _) => command.payload_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// Returns the usual size of the encoding without the payload. A smaller buffer would be copied when it grows.
+    fn overhead_bytes(&self) -> usize {
+        match self {
+            Self::Txn(txn::Command::Finish(steps)) => STEP_BYTES * (1 + steps.len()),
+            Self::Txn(_) => 192,
+            Self::WithSteps(command, steps) => command.overhead_bytes() + STEP_BYTES * steps.len(),
+            _ => 64,
+        }
+    }
+
     /// Whether a partition rejects the command during a restore.
     pub(super) fn waits_for_restore(&self) -> bool {
         matches!(
@@ -72,7 +113,10 @@ impl Command {
     }
 }
 
-const VERSION: u8 = 2;
+/// Usual size of an encoded finish step.
+const STEP_BYTES: usize = 56;
+
+const VERSION: u8 = 3;
 const WRITE: u8 = 1;
 const EXPIRE: u8 = 2;
 const CONFIGURE: u8 = 3;
@@ -83,85 +127,107 @@ const TXN: u8 = 7;
 const MOMENT: u8 = 8;
 const RESTORE: u8 = 9;
 const CHECK: u8 = 10;
+const WITH_STEPS: u8 = 11;
 
 impl Entry {
     /// Encodes the entry in the version of its rules.
     pub fn encode(&self) -> Bytes {
-        let size = match &self.command {
-            Command::Write(Write { key, change: Change::Put { value, .. } | Change::Update { value }, .. }) => {
-                key.bytes().len() + value.len()
-            }
-            Command::Write(write) => write.key.bytes().len(),
-            Command::Txn(txn::Command::Alone(txn::Alone { part, .. })) => part.bytes(),
-            Command::Txn(txn::Command::Prepare(prepare)) => prepare.part.bytes(),
-            _ => 0,
-        };
-        let mut writer = Writer::with_capacity(64 + size);
+        let mut writer = Writer::with_capacity(self.command.overhead_bytes() + self.command.payload_bytes());
         writer.u8(match self.rules {
             Rules::First => 1,
             Rules::Second => 2,
+            Rules::Third => 3,
         });
         writer.u64(self.clock_ms);
-        match &self.command {
-            Command::Write(write) => match &write.fence {
-                None => {
-                    writer.u8(WRITE);
-                    write_write(&mut writer, write);
-                }
-                Some(fence) => {
-                    writer.u8(FENCED_WRITE);
-                    write_fenced(&mut writer, write, fence);
-                }
-            },
-            Command::Lock(command) => {
-                writer.u8(LOCK);
-                write_command(&mut writer, command);
-            }
-            Command::Txn(command) => {
-                writer.u8(TXN);
-                txn::codec::write_command(&mut writer, command);
-            }
-            Command::Moment(command) => {
-                writer.u8(MOMENT);
-                moment::codec::write_command(&mut writer, command);
-            }
-            Command::Restore(command) => {
-                writer.u8(RESTORE);
-                restore::codec::write_command(&mut writer, command);
-            }
-            Command::Check(command) => {
-                writer.u8(CHECK);
-                check::codec::write_command(&mut writer, command);
-            }
-            Command::ExtendLeases => writer.u8(EXTEND_LEASES),
-            Command::Expire => writer.u8(EXPIRE),
-            Command::Configure(configure) => {
-                writer.u8(CONFIGURE);
-                configure.write(&mut writer);
-            }
-        }
+        write_command(&mut writer, &self.command);
         writer.finish()
     }
 
     /// Decodes an entry of any supported version.
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "partition entry");
-        let rules = if reader.version(VERSION)? == 1 { Rules::First } else { Rules::Second };
+        let rules = match reader.version(VERSION)? {
+            1 => Rules::First,
+            2 => Rules::Second,
+            _ => Rules::Third,
+        };
         let clock_ms = reader.u64()?;
         let command = match reader.u8()? {
-            WRITE => Command::Write(read_write(&mut reader)?),
-            FENCED_WRITE => Command::Write(read_fenced(&mut reader)?),
-            LOCK => Command::Lock(read_command(&mut reader)?),
-            TXN => Command::Txn(txn::codec::read_command(&mut reader)?),
-            EXTEND_LEASES => Command::ExtendLeases,
-            EXPIRE => Command::Expire,
-            MOMENT => Command::Moment(moment::codec::read_command(&mut reader)?),
-            RESTORE => Command::Restore(restore::codec::read_command(&mut reader)?),
-            CHECK => Command::Check(check::codec::read_command(&mut reader)?),
-            CONFIGURE => Command::Configure(Configure::read(&mut reader)?),
-            id => return Err(reader.unknown(id)),
+            WITH_STEPS => {
+                let kind = reader.u8()?;
+                let command = read_command(&mut reader, kind)?;
+                if !command.can_take_steps() {
+                    return Err(reader.out_of_range());
+                }
+                Command::WithSteps(Box::new(command), reader.list(txn::codec::read_finish_step)?)
+            }
+            kind => read_command(&mut reader, kind)?,
         };
         reader.end()?;
         Ok(Self { clock_ms, rules, command })
     }
+}
+
+fn write_command(writer: &mut Writer, command: &Command) {
+    match command {
+        Command::Write(write) => match &write.fence {
+            None => {
+                writer.u8(WRITE);
+                write_write(writer, write);
+            }
+            Some(fence) => {
+                writer.u8(FENCED_WRITE);
+                write_fenced(writer, write, fence);
+            }
+        },
+        Command::Lock(command) => {
+            writer.u8(LOCK);
+            lock::codec::write_command(writer, command);
+        }
+        Command::Txn(command) => {
+            writer.u8(TXN);
+            txn::codec::write_command(writer, command);
+        }
+        Command::Moment(command) => {
+            writer.u8(MOMENT);
+            moment::codec::write_command(writer, command);
+        }
+        Command::Restore(command) => {
+            writer.u8(RESTORE);
+            restore::codec::write_command(writer, command);
+        }
+        Command::Check(command) => {
+            writer.u8(CHECK);
+            check::codec::write_command(writer, command);
+        }
+        Command::ExtendLeases => writer.u8(EXTEND_LEASES),
+        Command::Expire => writer.u8(EXPIRE),
+        Command::Configure(configure) => {
+            writer.u8(CONFIGURE);
+            configure.write(writer);
+        }
+        Command::WithSteps(command, steps) => {
+            assert!(command.can_take_steps(), "replicas can decode the entry");
+            writer.u8(WITH_STEPS);
+            write_command(writer, command);
+            writer.list(steps, txn::codec::write_finish_step);
+        }
+    }
+}
+
+/// Reads a command without finish steps.
+fn read_command(reader: &mut Reader, kind: u8) -> Result<Command> {
+    Ok(match kind {
+        WRITE => Command::Write(read_write(reader)?),
+        FENCED_WRITE => Command::Write(read_fenced(reader)?),
+        LOCK => Command::Lock(lock::codec::read_command(reader)?),
+        TXN => Command::Txn(txn::codec::read_command(reader)?),
+        EXTEND_LEASES => Command::ExtendLeases,
+        EXPIRE => Command::Expire,
+        MOMENT => Command::Moment(moment::codec::read_command(reader)?),
+        RESTORE => Command::Restore(restore::codec::read_command(reader)?),
+        CHECK => Command::Check(check::codec::read_command(reader)?),
+        CONFIGURE => Command::Configure(Configure::read(reader)?),
+        id => return Err(reader.unknown(id)),
+    })
 }

@@ -57,6 +57,7 @@ impl Partition {
                 state.delete(self.table, record);
             }
         }
+        self.expire_outcomes(state)?;
         self.remove_ended_moment(state)?;
         self.find_next_expiry(state)?;
         Ok(ended)
@@ -131,7 +132,8 @@ impl Partition {
     }
 
     pub(super) fn find_next_expiry(&mut self, state: &dyn State) -> Result<(), Error> {
-        self.next_expiry_ms = self.moments.iter().map(|moment| moment.deadline_ms).min().unwrap_or(u64::MAX);
+        let of_moments = self.moments.iter().map(|moment| moment.deadline_ms);
+        self.next_expiry_ms = of_moments.chain(self.outcomes.next_expiry_ms()).min().unwrap_or(u64::MAX);
         for kind in EXPIRIES {
             let next = &mut self.next_expiry_ms;
             state.range(self.table, &[kind], Some(&[kind + 1]), &mut |key, _| {

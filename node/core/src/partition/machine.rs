@@ -64,6 +64,8 @@ pub enum Applied {
     Check(check::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
+    /// The results of a command, and of the finish steps in its entry.
+    WithSteps(Box<(Applied, txn::Applied)>),
 }
 
 /// State machine of one partition. Its records are in the `State` that is passed to each call.
@@ -71,7 +73,7 @@ pub enum Applied {
 pub struct Partition {
     pub(super) table: TableId,
     pub(super) meta: Meta,
-    /// Whether the state lacks changes of `meta` or `holds`: see [`Self::write_back`].
+    /// Whether the state lacks changes of `meta`, `holds` or `outcomes`: see [`Self::write_back`].
     pub(super) has_unwritten: bool,
     /// Rules of the entry that is being applied.
     pub(super) rules: Rules,
@@ -82,8 +84,9 @@ pub struct Partition {
     pub(super) holds: txn::Holds,
     /// A recovery may have probed the attempts that were prepared up to this version. It is not replicated.
     pub(super) probed_until: u64,
-    /// Index of the finished transactions that have generated names.
+    /// Index of the finished transactions that have generated names and their own records.
     pub(super) deadlines: txn::Deadlines,
+    pub(super) outcomes: txn::Outcomes,
     /// Expiry key of the last finished transaction that was evicted, or empty.
     pub(super) oldest_finished: Bytes,
     /// Changes of the entry that was applied last.
@@ -113,6 +116,7 @@ impl Partition {
             holds: txn::Holds::default(),
             probed_until: 0,
             deadlines: txn::Deadlines::default(),
+            outcomes: txn::Outcomes::default(),
             oldest_finished: Bytes::new(),
             changes: Vec::new(),
             moments: Vec::new(),
@@ -126,6 +130,7 @@ impl Partition {
         partition.holds = partition.load_holds(state)?;
         partition.probed_until = partition.last_prepared(state)?;
         (partition.deadlines, _) = partition.load_deadlines(state)?;
+        partition.outcomes = partition.load_outcomes(state)?;
         if !is_counted {
             partition.meta.bytes = partition.count_bytes(state)?;
         }
@@ -169,7 +174,8 @@ impl Partition {
     pub fn apply_lazily(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
         let entry = Entry::decode(entry).map_err(|source| self.damaged(source))?;
         // Other commands are rare, and those of a check read all records.
-        let is_lazy = matches!(entry.command, Command::Write(_) | Command::Lock(_) | Command::Txn(_) | Command::Expire);
+        let command = entry.command.without_steps();
+        let is_lazy = matches!(command, Command::Write(_) | Command::Lock(_) | Command::Txn(_) | Command::Expire);
         if !is_lazy {
             self.write_back(state);
         }
@@ -202,6 +208,10 @@ impl Partition {
             Command::Moment(command) => Applied::Moment(self.moment(state, index, command)?),
             Command::Restore(command) => Applied::Restore(self.restore(state, index, command)?),
             Command::Check(command) => Applied::Check(self.apply_check(state, command)?),
+            Command::WithSteps(command, steps) => {
+                let applied = self.run(state, index, *command)?;
+                Applied::WithSteps(Box::new((applied, self.txn(state, index, txn::Command::Finish(steps))?)))
+            }
         })
     }
 
@@ -333,6 +343,7 @@ impl Partition {
         assert_eq!(fences, self.meta.fences, "fences are counted");
         self.check_locks(state)?;
         self.check_txns(state)?;
+        self.check_outcomes(state)?;
         self.check_moments(state)?;
         self.check_tallies(state)?;
         assert_eq!(self.count_bytes(state)?, self.meta.bytes, "bytes are counted");

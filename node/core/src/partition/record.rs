@@ -20,6 +20,7 @@
 //! 0x0e id:u64be 0x00 key             saved value  the value record in the moment, or empty
 //! 0x0e id:u64be 0x01 key             result       prepared:u64, then the value record after that transaction, or nothing
 //! 0x0f                               restore      see `restore::codec`
+//! 0x10 deadline_ms:u64be sequence:u32be  batch of outcomes  see `txn::outcome_batch`
 //! ```
 
 use annulus_types::tally::Tally;
@@ -49,6 +50,7 @@ pub(super) const RELEASED: u8 = 12;
 pub(super) const MOMENT: u8 = 13;
 pub(super) const MOMENT_CONTENT: u8 = 14;
 pub(super) const RESTORE: u8 = 15;
+pub(super) const OUTCOMES: u8 = 16;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;
@@ -70,7 +72,7 @@ pub(super) struct Meta {
     /// Number of clients that wait for a lock.
     pub(super) waiting: u64,
     pub(super) fences: u64,
-    /// Number of records of finished transactions.
+    /// Number of finished transactions that have their own records.
     pub(super) finished: u64,
     /// Total number of deleted or expired keys. While it is unchanged, an absent key has been absent the whole time.
     pub(super) deletions: u64,

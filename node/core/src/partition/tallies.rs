@@ -31,7 +31,7 @@ impl Tallies {
         self.others += other.others;
     }
 
-    fn remove(&mut self, other: Self) {
+    pub(super) fn remove(&mut self, other: Self) {
         self.values -= other.values;
         self.others -= other.others;
     }

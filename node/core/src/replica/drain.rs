@@ -201,8 +201,8 @@ impl Replica {
             assert_eq!(position.index, self.applied().index + 1, "entries are applied in order");
             let was_restoring = self.is_restoring();
             // The first entry of a new leader is an empty no-op.
-            let applied = match entry.data.is_empty() {
-                true => Applied::Nothing,
+            let (applied, steps) = match entry.data.is_empty() {
+                true => (Applied::Nothing, None),
                 false => self.machine.apply(state, position.index, entry.data)?,
             };
             self.node.mut_store().set_applied(position);
@@ -218,7 +218,7 @@ impl Replica {
                 Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
                 Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}
             }
-            self.entry_applied(now, position, &applied, round);
+            self.entry_applied(now, position, (&applied, steps.as_ref()), round);
         }
         self.write_back_if_urgent(state);
         self.node.advance_apply_to(self.applied().index);

@@ -1,5 +1,5 @@
-//! Steps that finish transactions. The leader collects them and proposes them in one entry, because clients rarely wait for them. It
-//! proposes the entry with the next command, when a request is blocked by an open transaction, or at the next tick (a tenth of the
+//! Steps that finish transactions. The leader collects them and proposes them together, because clients rarely wait for them. It
+//! proposes them with the next command, when a request is blocked by an open transaction, or at the next tick (a tenth of the
 //! election timeout).
 //!
 //! Aborts that the anchor decides are proposed immediately, because their coordinator waits for them before its next attempt.
@@ -21,6 +21,15 @@ pub struct Waiting {
     pub steps: Vec<FinishStep>,
 }
 
+/// The place of a request's steps in an entry.
+#[derive(Debug)]
+pub struct Share {
+    pub request: RequestId,
+    pub deadline: Instant,
+    pub first: usize,
+    pub count: usize,
+}
+
 /// Collected steps, in their order of arrival.
 #[derive(Debug, Default)]
 pub struct FinishQueue {
@@ -39,6 +48,11 @@ impl FinishQueue {
     /// Number of requests.
     pub fn len(&self) -> usize {
         self.queue.len()
+    }
+
+    /// Number of steps of all requests.
+    pub fn steps(&self) -> usize {
+        self.steps
     }
 
     /// Adds the steps of a request.
@@ -70,21 +84,22 @@ impl FinishQueue {
         self.is_due
     }
 
-    /// Removes the steps to propose now.
-    pub fn due(&mut self) -> Vec<Waiting> {
-        if !self.is_due {
-            return Vec::new();
-        }
-        let mut steps = 0;
+    /// Removes the steps for one entry. Also returns their requests.
+    pub fn due(&mut self) -> (Vec<FinishStep>, Vec<Share>) {
+        let mut total = 0;
         let fits = |waiting: &&Waiting| {
-            steps += waiting.steps.len();
-            steps == waiting.steps.len() || steps <= MAX_STEPS
+            total += waiting.steps.len();
+            total == waiting.steps.len() || total <= MAX_STEPS
         };
         let count = self.queue.iter().take_while(fits).count();
-        let due: Vec<Waiting> = self.queue.drain(..count).collect();
-        self.steps -= due.iter().map(|waiting| waiting.steps.len()).sum::<usize>();
+        let (mut all, mut shares) = (Vec::new(), Vec::with_capacity(count));
+        for Waiting { request, deadline, mut steps } in self.queue.drain(..count) {
+            shares.push(Share { request, deadline, first: all.len(), count: steps.len() });
+            if all.is_empty() { all = steps } else { all.append(&mut steps) }
+        }
+        self.steps -= all.len();
         self.is_due = !self.queue.is_empty();
-        due
+        (all, shares)
     }
 
     /// Removes all steps.
@@ -103,11 +118,9 @@ impl FinishQueue {
 }
 
 /// The reply to one request of a shared entry: `count` results from `first` on.
-pub fn share(reply: Reply, first: usize, count: usize) -> Reply {
-    match reply {
-        Reply::Txn(Outcome::Finish(results)) => {
-            Reply::Txn(Outcome::Finish(results.into_iter().skip(first).take(count).collect()))
-        }
-        reply => reply,
-    }
+pub fn share(outcome: &Outcome, (first, count): (usize, usize)) -> Reply {
+    Reply::Txn(match outcome {
+        Outcome::Finish(results) => Outcome::Finish(results.iter().skip(first).take(count).cloned().collect()),
+        outcome => outcome.clone(),
+    })
 }

@@ -248,7 +248,8 @@ impl raft::Storage for Log {
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last().index)
+        // The last entry is rarely in the CPU cache.
+        Ok(self.start.index + self.entries.len() as u64)
     }
 
     /// Returns only the metadata. The records follow in chunks (see `stream`).

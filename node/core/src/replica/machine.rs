@@ -54,29 +54,24 @@ impl Machine {
         Self::load(&MemoryState::default(), table).expect("an empty table is valid")
     }
 
-    /// Applies a committed entry. The state has all its records only after [`Self::write_back`].
-    pub fn apply(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
+    /// Applies a committed entry. Returns the results of its command, and of the finish steps that share the entry. The
+    /// state has all its records only after [`Self::write_back`].
+    pub fn apply(
+        &mut self,
+        state: &mut dyn State,
+        index: u64,
+        entry: Bytes,
+    ) -> Result<(Applied, Option<txn::Applied>), Error> {
         match self {
             Self::Map(machine) => {
-                let entry = change::Entry::decode(entry);
-                Ok(match entry.map_err(map::machine::Error::Damaged)? {
+                let applied = match change::Entry::decode(entry).map_err(map::machine::Error::Damaged)? {
                     change::Entry::Change(change) => Applied::Map(machine.apply(state, &change)?),
                     change::Entry::Policy(replace) => Applied::Policy(machine.replace_policy(state, replace)),
                     change::Entry::Configure(configure) => Applied::Configure(configure),
-                })
+                };
+                Ok((applied, None))
             }
-            Self::Partition(partition) => Ok(match partition.apply_lazily(state, index, entry)? {
-                Done::Nothing => Applied::Nothing,
-                Done::Write(outcome) => Applied::Write(outcome),
-                Done::Lock(applied) => Applied::Lock(applied),
-                Done::Txn(applied) => Applied::Txn(applied),
-                Done::Expired(ended) => Applied::Expired(ended),
-                Done::Configure(configure) => Applied::Configure(configure),
-                Done::Moment(response) => Applied::Moment(response),
-                Done::Restore(status) => Applied::Restore(status),
-                Done::Check(applied) => Applied::Check(applied),
-                Done::Restoring => Applied::Restoring,
-            }),
+            Self::Partition(partition) => Ok(split(partition.apply_lazily(state, index, entry)?)),
         }
     }
 
@@ -146,4 +141,22 @@ impl Machine {
             Self::Partition(partition) => Ok(partition.check(state)?),
         }
     }
+}
+
+/// Separates the result of a partition's command from that of its finish steps.
+fn split(done: Done) -> (Applied, Option<txn::Applied>) {
+    let applied = match done {
+        Done::WithSteps(both) => return (split(both.0).0, Some(both.1)),
+        Done::Nothing => Applied::Nothing,
+        Done::Write(outcome) => Applied::Write(outcome),
+        Done::Lock(applied) => Applied::Lock(applied),
+        Done::Txn(applied) => Applied::Txn(applied),
+        Done::Expired(ended) => Applied::Expired(ended),
+        Done::Configure(configure) => Applied::Configure(configure),
+        Done::Moment(response) => Applied::Moment(response),
+        Done::Restore(status) => Applied::Restore(status),
+        Done::Check(applied) => Applied::Check(applied),
+        Done::Restoring => Applied::Restoring,
+    };
+    (applied, None)
 }

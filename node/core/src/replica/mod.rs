@@ -24,6 +24,7 @@ mod disk_state;
 mod drain;
 mod election;
 mod error;
+mod finish_entries;
 mod finish_queue;
 mod get;
 mod health;

@@ -237,7 +237,8 @@ impl Replica {
                 self.prepare_too_early(now, id, request.deadline, prepare, state, round)?;
             }
             (Operation::Txn(txn::Command::Finish(steps)), _) if may_wait(&steps) => {
-                let ids: Vec<txn::Id> = steps.iter().map(|step| step.id().clone()).collect();
+                let has_blocked = self.txns.blocked.len() > 0;
+                let ids: Vec<txn::Id> = steps.iter().filter(|_| has_blocked).map(|step| step.id().clone()).collect();
                 self.txns.finish_queue.push(Waiting { request: id, deadline: request.deadline, steps });
                 let replied = self.reply_to_certain_failures(now, &ids, state, round);
                 self.unless_damaged(replied, state)?;
@@ -312,10 +313,12 @@ impl Replica {
         if !matches!(command, Command::Moment(_) | Command::Restore(_) | Command::Check(_)) {
             round.pace.record_write();
         }
+        let (command, shares) = self.add_finish_steps(now, command);
         let entry = self.entry(now, command);
-        self.txns.finish_queue.mark_due();
         let proposed = self.propose(entry.encode());
-        if let (Some(position), Command::Txn(txn::Command::Prepare(prepare))) = (proposed, &entry.command) {
+        if let (Some(position), Command::Txn(txn::Command::Prepare(prepare))) =
+            (proposed, entry.command.without_steps())
+        {
             self.txns.proposed_holds.add(position.index, prepare);
         }
         match proposed {
@@ -339,32 +342,13 @@ impl Replica {
                 });
             }
         }
+        self.await_finish_steps(now, proposed, shares, round);
     }
 
     /// Returns the reply for a proposal that Raft rejected.
-    fn not_proposed(&self) -> Reply {
+    pub(super) fn not_proposed(&self) -> Reply {
         let is_full = self.leads() && self.node.raft.lead_transferee.is_none();
         if is_full { Reply::Refused(Refusal::Busy) } else { self.not_leader() }
-    }
-
-    /// Proposes the finish steps that are due, in shared entries.
-    pub(super) fn propose_finish_steps(&mut self, now: Instant, round: &mut Round) {
-        while self.leads() && self.txns.finish_queue.is_due() && !self.write_pause.is_active(now) {
-            let due = self.txns.finish_queue.due();
-            let steps = due.iter().flat_map(|waiting| waiting.steps.iter().cloned()).collect();
-            let command = Command::Txn(txn::Command::Finish(steps));
-            let proposed = self.propose(self.entry(now, command).encode());
-            let mut first = 0;
-            for Waiting { request, deadline, steps } in due {
-                let Some(position) = proposed else {
-                    round.replies.push((request, self.not_proposed()));
-                    continue;
-                };
-                let (lock_wait, share) = (Duration::ZERO, Some((first, steps.len())));
-                self.pending.proposals.push(Proposal { position, request, deadline, lock_wait, since: now, share });
-                first += steps.len();
-            }
-        }
     }
 
     /// Implements [`Bug::PrepareNotDurable`]: replies to a prepare before it is committed.
@@ -510,7 +494,14 @@ impl Replica {
     }
 
     /// Replies to the requests that waited for the entry at `position`, and unblocks others.
-    pub(super) fn entry_applied(&mut self, now: Instant, position: LogPosition, applied: &Applied, round: &mut Round) {
+    pub(super) fn entry_applied(
+        &mut self,
+        now: Instant,
+        position: LogPosition,
+        (applied, steps): (&Applied, Option<&txn::Applied>),
+        round: &mut Round,
+    ) {
+        let of_txn = if let Applied::Txn(applied) = applied { Some(applied) } else { None };
         let not_leader = self.not_leader();
         let mut proposed = Vec::new();
         self.pending.proposals.applied(position, |proposal, fate| {
@@ -522,6 +513,9 @@ impl Replica {
         });
         for (request, until, share, fate) in proposed {
             let reply = match (fate, applied) {
+                (ProposalOutcome::Committed, _) if let (Some(share), Some(steps)) = (share, steps.or(of_txn)) => {
+                    finish_queue::share(&steps.outcome, share)
+                }
                 (ProposalOutcome::Committed, Applied::Write(outcome)) => Reply::Write(*outcome),
                 (ProposalOutcome::Committed, Applied::Lock(applied)) => {
                     match self.pending.lock_waits.proposed(request, until, self.version_at(position.index), applied) {
@@ -530,11 +524,7 @@ impl Replica {
                     }
                 }
                 (ProposalOutcome::Committed, Applied::Txn(applied)) => {
-                    let reply = Reply::Txn(applied.outcome.clone().at_level(self.format_level));
-                    match share {
-                        Some((first, count)) => finish_queue::share(reply, first, count),
-                        None => reply,
-                    }
+                    Reply::Txn(applied.outcome.clone().at_level(self.format_level))
                 }
                 (ProposalOutcome::Committed, Applied::Map(Some(changed))) => Reply::Changed(Ok(changed.clone())),
                 (ProposalOutcome::Committed, Applied::Policy(outcome)) => Reply::PolicyReplaced(*outcome),
@@ -550,20 +540,25 @@ impl Replica {
             self.pending.lock_waits.forget(request);
             round.replies.push((request, reply));
         }
-        let claimed = self.txns.proposed_holds.applied(position.index);
-        if let Machine::Partition(partition) = &self.machine {
-            self.txns.blocked.released(claimed.iter().filter(|resource| !partition.holds_exclusively(resource)));
-        }
-        if let Applied::Txn(txn::Applied { released, written, .. }) = applied {
-            self.txns.blocked.released(released);
-            if self.leads() {
-                self.txns.recent.add_ended(now, released);
-                self.txns.recent.add_prepared(now, position.index, written);
-            }
-        }
+        self.unblock_requests(now, position.index, of_txn.into_iter().chain(steps));
         if let Applied::Lock(lock::Applied { ended, .. }) | Applied::Expired(ended) = applied {
             let again = Reply::Refused(Refusal::NotLeader { leader: None });
             self.pending.lock_waits.end(ended, &again, |request, reply| round.replies.push((request, reply)));
+        }
+    }
+
+    /// Marks the requests that the entry at `index` has unblocked for a retry, and records its transactions for listings.
+    fn unblock_requests<'a>(&mut self, now: Instant, index: u64, applied: impl Iterator<Item = &'a txn::Applied>) {
+        let claimed = self.txns.proposed_holds.applied(index);
+        if let Machine::Partition(partition) = &self.machine {
+            self.txns.blocked.released(claimed.iter().filter(|resource| !partition.holds_exclusively(resource)));
+        }
+        for txn::Applied { released, written, .. } in applied {
+            self.txns.blocked.released(released);
+            if self.leads() {
+                self.txns.recent.add_ended(now, released);
+                self.txns.recent.add_prepared(now, index, written);
+            }
         }
     }
 

@@ -6,6 +6,7 @@ mod codec;
 mod groups;
 mod hostile;
 mod old_formats;
+mod outcome_batches;
 mod ring_changes;
 mod ring_solver;
 mod scripts;

@@ -62,12 +62,12 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
     let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
-    bytes[1] = 11;
+    bytes[1] = 12;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 11, and this release supports levels up to 10; start this member with the release that \
+        "the store has format level 12, and this release supports levels up to 11; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -88,7 +88,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 10, 0],
+        [3, 7, 11, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -306,4 +306,47 @@ fn an_outcome_with_failed_conditions_is_read() {
         txn::codec::write_outcome(&mut writer, &outcome.clone().at_level(level));
         assert_eq!(writer.finish(), bytes);
     }
+}
+
+fn attempt(name: &'static str, coordinator: u64, attempt: u32) -> txn::Id {
+    txn::Id { name: txn::Name::stored(name.into()).expect("a valid name"), coordinator, attempt }
+}
+
+/// Added in format level 11.
+#[test]
+fn an_entry_with_finish_steps_is_read() {
+    let (key, condition, change) = (Key::new("a".into()).expect("a short key"), Condition::Always, Change::Delete);
+    let write = Write { key, condition, change, idempotency_key: None, age_ms: 0, fence: None };
+    let steps = vec![
+        txn::FinishStep::Decide { id: attempt("~1", 5, 0), decision: txn::Decision::Then, results: None },
+        txn::FinishStep::Close { id: attempt("t2", 6, 1) },
+    ];
+    let command = partition::Command::WithSteps(Box::new(partition::Command::Write(write)), steps);
+    let entry = partition::Entry { clock_ms: 77, rules: partition::Rules::Third, command };
+    let bytes = Bytes::from_static(include_bytes!("../fixtures/entry-with-steps"));
+    assert_eq!(entry.encode(), bytes);
+    assert_eq!(partition::Entry::decode(bytes.clone()), Ok(entry));
+    // Neither an expiry nor another shared entry can take steps.
+    for (kind, rest) in [(&[2][..], &[0; 4][..]), (&bytes[9..], &[0; 4])] {
+        assert!(partition::Entry::decode([&bytes[..10], kind, rest].concat().into()).is_err());
+    }
+}
+
+/// Added in format level 11. The fixture is a `list<key:bytes value:bytes>` with two batches.
+#[test]
+fn batches_of_outcomes_are_read() {
+    let (mut state, table) = (MemoryState::default(), TableId { group: GroupId(1), generation: 1 });
+    let mut reader = Reader::new(Bytes::from_static(include_bytes!("../fixtures/records-outcomes")), "fixture");
+    for (key, value) in reader.list(|reader| Ok((reader.bytes()?, reader.bytes()?))).expect("a list") {
+        state.put(table, key, value);
+    }
+    let partition = Partition::load(&state, table).expect("batches of version 1");
+    partition.check(&state).expect("the records are readable");
+    assert_eq!(partition.next_expiry_ms(), 125_077);
+    let finished =
+        |id, decision| txn::Known::Finished(txn::Finished { id, decision, results: None, participants: Vec::new() });
+    let (first, second, scoped) = (attempt("~1", 5, 0), attempt("~1", 5, 1), attempt("~2@alice", 6, 0));
+    let known = [&first, &scoped].map(|id| partition.known_of(&state, &id.name, 77).expect("they are readable"));
+    assert_eq!(known[0], [finished(first, txn::Decision::Abort), finished(second, txn::Decision::Then)]);
+    assert_eq!(known[1], [finished(scoped, txn::Decision::Otherwise)]);
 }

@@ -81,7 +81,9 @@ impl Group {
 
     fn apply(&mut self, clock_ms: u64, command: partition::Command) -> Applied {
         self.index += 1;
-        let entry = Entry { clock_ms, rules: Rules::Second, command }.encode();
+        // A new leader can have an older map, so the rules can also go back.
+        let rules = if self.index % 64 < 16 { Rules::Second } else { Rules::Third };
+        let entry = Entry { clock_ms, rules, command }.encode();
         let applied = self.partition.apply(&mut self.state, self.index, entry).expect("it can be applied");
         self.partition.check(&self.state).expect("it can be read");
         applied

@@ -227,6 +227,11 @@ fn a_rejection_after_an_unknown_outcome_is_caught() {
 }
 
 #[test]
+fn an_outcome_that_is_not_found_in_its_batch_is_caught() {
+    is_caught(Bug::BatchedOutcomeIgnored, Profile::Transactions);
+}
+
+#[test]
 fn a_format_level_that_rises_too_early_is_caught() {
     is_caught(Bug::LevelRisesTooEarly, Profile::Releases);
 }

@@ -235,7 +235,7 @@ pub fn read_command(reader: &mut Reader) -> Result<Command> {
     })
 }
 
-fn write_finish_step(writer: &mut Writer, step: &FinishStep) {
+pub(crate) fn write_finish_step(writer: &mut Writer, step: &FinishStep) {
     match step {
         FinishStep::Decide { id, decision, results } => {
             writer.u8(1);
@@ -255,7 +255,7 @@ fn write_finish_step(writer: &mut Writer, step: &FinishStep) {
     }
 }
 
-fn read_finish_step(reader: &mut Reader) -> Result<FinishStep> {
+pub(crate) fn read_finish_step(reader: &mut Reader) -> Result<FinishStep> {
     Ok(match reader.u8()? {
         1 => FinishStep::Decide {
             id: read_id(reader)?,

@@ -25,7 +25,7 @@ pub const KEPT_MS: u64 = 10 * 60 * 1000;
 pub const MADE_UP_KEPT_MS: u64 = 2 * 60 * 1000;
 /// Maximum number of finished transactions per partition. The record that would expire next is evicted first. Records
 /// of attempts that were aborted before their prepare arrived are never evicted, because the prepare may still be in
-/// flight.
+/// flight. The outcomes that share records have their own limit of this size.
 pub const MAX_FINISHED: u64 = 128 * 1024;
 /// Maximum length of an `i64` as text: `-9223372036854775808`.
 const MAX_NUMBER_BYTES: usize = 20;

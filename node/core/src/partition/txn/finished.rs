@@ -6,8 +6,9 @@
 //! a generated name:                                                        FINISHED_TXN_EXPIRY, deadline, that key ─▶ outcome
 //! ```
 //!
-//! Most transactions have generated names, which are never listed and rarely looked up. Each therefore has a single
-//! record, sorted by deadline. An in-memory index maps names to deadlines.
+//! Generated names are never listed and rarely looked up. From the third rules on, their outcomes share records: see
+//! `outcomes`. Before that, and if it was aborted before its prepare arrived, such an attempt has a single record,
+//! sorted by deadline. An in-memory index maps these names to deadlines.
 //!
 //! # Invariants
 //!
@@ -18,6 +19,7 @@ use std::ops::ControlFlow;
 use annulus_types::txn::Name;
 use bytes::Bytes;
 
+use crate::partition::entry::Rules;
 use crate::partition::machine::{Error, Partition};
 use crate::partition::record::{
     FINISHED_TXN, FINISHED_TXN_EXPIRY, expiry_key, split_expiry_key, split_txn_key, txn_key, txn_prefix,
@@ -34,6 +36,10 @@ pub(super) fn finished(id: Id, record: FinishedRecord) -> Finished {
 impl Partition {
     /// Stores the outcome of an attempt that has none yet, and schedules its expiry.
     pub(super) fn finish(&mut self, state: &mut dyn State, id: &Id, record: FinishedRecord) -> Result<(), Error> {
+        let needs_record = !id.name.is_made_up() || record.digest == UNKNOWN_DIGEST || record.results.is_some();
+        if self.rules >= Rules::Third && !needs_record {
+            return self.push_outcome(state, id, record.decision);
+        }
         if self.meta.finished >= MAX_FINISHED {
             self.forget_oldest_finished(state)?;
         }
@@ -62,6 +68,9 @@ impl Partition {
         let key = || txn_key(FINISHED_TXN, id);
         let mut record = None;
         if id.name.is_made_up() {
+            if let Some((_, found)) = self.outcomes_of(state, &id.name)?.into_iter().find(|(other, _)| other == id) {
+                return Ok(Some(found));
+            }
             for deadline_ms in self.deadlines.of(&id.name) {
                 record = record.or(state.get(self.table, &expiry_key(FINISHED_TXN_EXPIRY, deadline_ms, &key()))?);
             }
@@ -77,7 +86,7 @@ impl Partition {
         if !name.is_made_up() {
             return self.finished_under(state, &prefix, |key| Some(Bytes::copy_from_slice(key)));
         }
-        let mut found = Vec::new();
+        let mut found = self.outcomes_of(state, name)?;
         for deadline_ms in self.deadlines.of(name) {
             let prefix = expiry_key(FINISHED_TXN_EXPIRY, deadline_ms, &prefix);
             found.extend(self.finished_under(state, &prefix, |key| split_expiry_key(key).map(|(_, key)| key))?);

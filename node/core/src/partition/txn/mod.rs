@@ -16,8 +16,8 @@
 //! that it only reads, and on the locks in its conditions. A hold covers one key or lock. It can cover a missing key,
 //! but not a prefix.
 //!
-//! `holds` is the in-memory index of holds, `apply` prepares attempts, `finish` applies decisions, and `finished` keeps
-//! outcomes. `record` and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
+//! `holds` is the in-memory index of holds, `apply` prepares attempts, `finish` applies decisions, and `finished` and
+//! `outcomes` keep the results. `record`, `outcome_batch` and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
 //! `docs/transactions.md#commit-protocol` explains the protocol.
 //!
 //! # Invariants
@@ -34,6 +34,8 @@ mod deadlines;
 mod finish;
 mod finished;
 mod holds;
+mod outcome_batch;
+mod outcomes;
 mod record;
 
 pub use annulus_types::txn::*;
@@ -41,5 +43,6 @@ pub use command::*;
 pub(super) use deadlines::Deadlines;
 pub(super) use holds::Holds;
 pub use holds::{Blocker, resources};
+pub(super) use outcomes::{Outcomes, Unwritten};
 #[doc(hidden)]
 pub use {command::Resource as Thing, holds::resources as things};

@@ -314,22 +314,29 @@ fn log_entry(group: GroupId, entry: &LogEntry) -> String {
         };
     }
     match Entry::decode(entry.data.clone()) {
-        Ok(Entry { command: Command::Configure(configure), .. }) => format!("{at} {}", step(configure)),
-        Ok(Entry { command: Command::Expire, clock_ms, .. }) => format!("{at} expire at {clock_ms}ms"),
-        Ok(Entry { command: Command::Txn(command), .. }) => format!("{at} {}", txn_command(&command)),
-        Ok(Entry { command: Command::ExtendLeases, clock_ms, .. }) => format!("{at} extend leases at {clock_ms}ms"),
-        Ok(Entry { command: Command::Lock(command), .. }) => format!("{at} {}", lock_command(&command)),
-        Ok(Entry { command: Command::Moment(command), .. }) => format!("{at} {command:?}"),
-        Ok(Entry { command: Command::Check(command), .. }) => format!("{at} {command:?}"),
-        Ok(Entry { command: Command::Restore(command), .. }) => format!("{at} {command:?}"),
-        Ok(Entry { command: Command::Write(Write { key, change, .. }), .. }) => match change {
-            Change::Put { value, .. } | Change::Update { value } => {
-                format!("{at} {}={}", show(key.bytes()), show(&value))
-            }
-            Change::Touch { ttl_ms } => format!("{at} touch {} {ttl_ms:?}", show(key.bytes())),
-            Change::Delete => format!("{at} delete {}", show(key.bytes())),
-        },
+        Ok(Entry { command, clock_ms, .. }) => format!("{at} {}", partition_command(command, clock_ms)),
         Err(error) => format!("{at} {error}"),
+    }
+}
+
+fn partition_command(command: Command, clock_ms: u64) -> String {
+    match command {
+        Command::Configure(configure) => step(configure),
+        Command::Expire => format!("expire at {clock_ms}ms"),
+        Command::Txn(command) => txn_command(&command),
+        Command::ExtendLeases => format!("extend leases at {clock_ms}ms"),
+        Command::Lock(command) => lock_command(&command),
+        Command::Moment(command) => format!("{command:?}"),
+        Command::Check(command) => format!("{command:?}"),
+        Command::Restore(command) => format!("{command:?}"),
+        Command::Write(Write { key, change, .. }) => match change {
+            Change::Put { value, .. } | Change::Update { value } => format!("{}={}", show(key.bytes()), show(&value)),
+            Change::Touch { ttl_ms } => format!("touch {} {ttl_ms:?}", show(key.bytes())),
+            Change::Delete => format!("delete {}", show(key.bytes())),
+        },
+        Command::WithSteps(command, steps) => {
+            format!("{} with {}", partition_command(*command, clock_ms), txn_command(&txn::Command::Finish(steps)))
+        }
     }
 }
 

@@ -152,7 +152,11 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         1 => Just(Command::ExtendLeases),
         1 => configure().prop_map(Command::Configure)
     ];
-    let rules = prop_oneof![Just(Rules::First), Just(Rules::Second)];
+    let command = (command, option::of(vec(txns::finish_step(), 0..3))).prop_map(|(command, steps)| match steps {
+        Some(steps) if command.can_take_steps() => Command::WithSteps(Box::new(command), steps),
+        _ => command,
+    });
+    let rules = prop_oneof![Just(Rules::First), Just(Rules::Second), Just(Rules::Third)];
     (any::<u64>(), rules, command).prop_map(|(clock_ms, rules, command)| Entry { clock_ms, rules, command })
 }
 

@@ -59,16 +59,16 @@ fn part() -> impl Strategy<Value = txn::Part> {
         .prop_map(|(conditions, locks, then, otherwise, fence)| txn::Part { conditions, locks, then, otherwise, fence })
 }
 
+pub fn finish_step() -> impl Strategy<Value = txn::FinishStep> {
+    let decide = (txn_id(), decision(), option::of(bytes(9)));
+    prop_oneof![
+        decide.prop_map(|(id, decision, results)| txn::FinishStep::Decide { id, decision, results }),
+        (txn_id(), decision()).prop_map(|(id, decision)| txn::FinishStep::Resolve { id, decision }),
+        txn_id().prop_map(|id| txn::FinishStep::Close { id }),
+    ]
+}
+
 pub fn txn_command() -> impl Strategy<Value = txn::Command> {
-    let settle =
-        || {
-            prop_oneof![
-                (txn_id(), decision(), option::of(bytes(9)))
-                    .prop_map(|(id, decision, results)| txn::FinishStep::Decide { id, decision, results }),
-                (txn_id(), decision()).prop_map(|(id, decision)| txn::FinishStep::Resolve { id, decision }),
-                txn_id().prop_map(|id| txn::FinishStep::Close { id }),
-            ]
-        };
     let prepare = (txn_id(), any::<(u64, [u8; 32], u32, (bool, bool))>(), participants(), part()).prop_map(
         |(id, (priority, digest, anchor, (without_else, is_patient)), participants, part)| {
             let anchor = PartitionId(anchor);
@@ -83,7 +83,7 @@ pub fn txn_command() -> impl Strategy<Value = txn::Command> {
         })),
         prepare.prop_map(txn::Command::Prepare),
         txn_id().prop_map(txn::Command::Probe),
-        vec(settle(), 0..3).prop_map(txn::Command::Finish),
+        vec(finish_step(), 0..3).prop_map(txn::Command::Finish),
     ]
 }
 
