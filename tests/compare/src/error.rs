@@ -14,7 +14,7 @@ pub enum Error {
     CreateFolder(#[source] io::Error),
     #[error("found no free ports on 127.0.0.1")]
     FindPorts,
-    #[error("{store} is not available: {reason}. The last lines of its log:\n{log}")]
+    #[error("{store} is not available: {reason}. The last lines of its log:\n{}", if log.is_empty() { "(empty)" } else { log })]
     Reach { store: String, reason: String, log: String },
     #[error("can't fill {store}: {reason}")]
     Fill { store: String, reason: String },

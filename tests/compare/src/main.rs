@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use annulus_compare::{
@@ -51,8 +52,17 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+async fn main() -> ExitCode {
+    let Err(error) = run(&Arguments::parse()).await else { return ExitCode::SUCCESS };
+    report(&format!("error: {error:#}"));
+    ExitCode::FAILURE
+}
+
+async fn run(arguments: &Arguments) -> Result<()> {
+    if let Some(folder) = arguments.chart.as_deref().and_then(Path::parent) {
+        let exists = folder.as_os_str().is_empty() || folder.is_dir();
+        ensure!(exists, "can't write the chart, because the folder {} does not exist", folder.display());
+    }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
@@ -62,7 +72,7 @@ async fn main() -> Result<()> {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
         _ = hangup.recv() => {}
-        result = compare(&arguments) => return result,
+        result = compare(arguments) => return result,
     }
     bail!("interrupted. The stores were stopped, and their data was removed")
 }
