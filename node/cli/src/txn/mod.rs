@@ -322,7 +322,8 @@ async fn status(client: &Client, id: &str, format: Format) -> Result<(), Failure
         }
         None => Err(Failure::OutcomeUnknown(format!(
             "outcome unknown: the store does not know the transaction {id}. It never ran, or it ran more than \
-             ten minutes ago (two minutes if its id starts with ~)."
+             ten minutes ago. If its id starts with ~, the limit is two minutes, and the store does not record \
+             reads or failed conditions without `else`."
         ))
         .see("txn-not-found")),
     }

@@ -248,7 +248,9 @@ fn written<R: Router>(edge: &Edge<R>, shown: &impl Serialize) -> Result<Response
 
 fn not_found(name: &Name) -> Problem {
     let minutes = if name.is_made_up() { MADE_UP_KEPT_MS } else { KEPT_MS } / 60_000;
-    let detail = format!("no such transaction is known: it never ran, or it ended more than {minutes} minutes ago");
+    let unrecorded = if name.is_made_up() { " it only read keys or failed a condition," } else { "" };
+    let detail =
+        format!("no such transaction is known: it never ran,{unrecorded} or it ended more than {minutes} minutes ago");
     Problem::new(Kind::TxnNotFound, detail)
 }
 
