@@ -32,8 +32,8 @@ pub struct Txn<Conditions: Default + PartialEq = Vec<TxnCondition>, Operations: 
     /// or until it has finished 131,072 newer transactions.
     ///
     /// A different transaction with the same id gets 409 `idempotency-conflict` and changes nothing. This check involves one
-    /// additional partition. To avoid that cost, use `txn-` followed by 32 random lower-case hexadecimal digits. Reuse of such
-    /// an id is detected only if the two transactions share a partition.
+    /// additional partition. To avoid that cost, use `txn-` followed by 32 lower-case hexadecimal digits: 8 for the Unix time in
+    /// seconds, and 24 random ones. Reuse of such an id is detected only if the two transactions share a partition.
     ///
     /// If you omit the id, the store generates one that starts with ~, and remembers the outcome for two minutes.
     #[cfg_attr(test, schemars(pattern("^[A-Za-z0-9._-][A-Za-z0-9._~-]{0,63}$")))]

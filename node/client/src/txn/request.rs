@@ -27,7 +27,7 @@ use crate::version::Version;
 pub struct Request {
     client: Client,
     body: Txn,
-    /// The caller's id, or a random one.
+    /// The caller's id, or a generated one.
     id: String,
     fence: Option<Fence>,
     /// The store that has issued the tokens in the conditions, if the client can change its store.

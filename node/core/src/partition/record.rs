@@ -50,7 +50,6 @@ pub(super) const RELEASED: u8 = 12;
 pub(super) const MOMENT: u8 = 13;
 pub(super) const MOMENT_CONTENT: u8 = 14;
 pub(super) const RESTORE: u8 = 15;
-pub(super) const OUTCOMES: u8 = 16;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;

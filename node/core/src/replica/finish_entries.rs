@@ -10,8 +10,9 @@ use crate::replica::pending::Proposal;
 use crate::replica::round::Round;
 use crate::time::Instant;
 
-/// Only small commands take steps, and only a few. So a shared entry is never near the size limit of a message.
+/// Size up to which a command takes steps. A shared entry must stay far below the size limit of a message.
 const MAX_COMMAND_BYTES: usize = 64 * 1024;
+/// More steps than this get their own entry.
 const MAX_SHARED_STEPS: usize = 64;
 
 impl Replica {

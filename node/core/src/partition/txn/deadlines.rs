@@ -6,7 +6,8 @@ use annulus_types::txn::Name;
 
 use crate::partition::txn::command::{KEPT_MS, MADE_UP_KEPT_MS};
 
-/// Placeholder digest for an attempt that was aborted before its prepare arrived.
+/// A digest that matches every transaction. In a stored record, it marks an attempt that was aborted before its prepare
+/// arrived. Outcomes from a batch have it too, because batches store no digest.
 pub(super) const UNKNOWN_DIGEST: [u8; 32] = [0; 32];
 
 /// Returns the retention of an attempt's outcome. An attempt that was never prepared matters only while its prepare may

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! a client's name:   FINISHED_TXN, name, attempt ─▶ outcome                FINISHED_TXN_EXPIRY, deadline, that key ─▶ (empty)
-//! a generated name:                                                        FINISHED_TXN_EXPIRY, deadline, that key ─▶ outcome
+//! a generated name:  OUTCOMES, deadline, sequence ─▶ outcomes
+//!   or:                                                                    FINISHED_TXN_EXPIRY, deadline, that key ─▶ outcome
 //! ```
 //!
 //! Generated names are never listed and rarely looked up. From the third rules on, their outcomes share records: see

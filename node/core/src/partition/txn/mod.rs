@@ -35,6 +35,7 @@ mod finish;
 mod finished;
 mod holds;
 mod outcome_batch;
+mod outcome_index;
 mod outcomes;
 mod record;
 
@@ -43,6 +44,6 @@ pub use command::*;
 pub(super) use deadlines::Deadlines;
 pub(super) use holds::Holds;
 pub use holds::{Blocker, resources};
-pub(super) use outcomes::{Outcomes, Unwritten};
+pub(super) use outcome_index::{Outcomes, Unwritten};
 #[doc(hidden)]
 pub use {command::Resource as Thing, holds::resources as things};

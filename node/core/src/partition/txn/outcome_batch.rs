@@ -7,10 +7,11 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::codec::{Reader, Result, Writer};
-use crate::partition::record::OUTCOMES;
 use crate::partition::txn::codec::{read_decision, read_id, write_decision, write_id};
 use crate::partition::txn::command::{Decision, Id};
 
+/// First byte of the key.
+pub(super) const OUTCOMES: u8 = 16;
 const VERSION: u8 = 1;
 /// A batch of this size takes no other outcome. Two batches then fill a page of redb. This is a rule of the format,
 /// because all replicas must store the same records.

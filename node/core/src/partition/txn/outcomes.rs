@@ -12,100 +12,25 @@
 //! - The batches depend only on the log, not on the times at which a replica writes back or restarts.
 //! - The state has a prefix of the newest batch, or no record for it.
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use annulus_types::tally::Tally;
 use annulus_types::txn::Name;
-use bytes::{Bytes, BytesMut};
-use hashbrown::HashTable;
+use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
 use crate::partition::machine::{Error, Partition};
-use crate::partition::record::OUTCOMES;
 use crate::partition::txn::command::{Decision, Id, MADE_UP_KEPT_MS, MAX_FINISHED};
 use crate::partition::txn::deadlines::UNKNOWN_DIGEST;
-use crate::partition::txn::outcome_batch::{self, BatchKey, FULL_BYTES};
+use crate::partition::txn::outcome_batch::{self, BatchKey, FULL_BYTES, OUTCOMES};
+use crate::partition::txn::outcome_index::{Outcomes, Unwritten};
 use crate::partition::txn::record::FinishedRecord;
 use crate::state::State;
 
-/// Time for which a batch takes outcomes. Its first outcome is kept this much longer than needed.
+/// Time for which a batch takes outcomes. Its first outcome is kept this much longer than needed. This constant and
+/// the next one are rules of the format: replicas of all releases must store the same records.
 const COLLECTS_FOR_MS: u64 = 5000;
 /// Maximum number of batches that one `Expire` entry removes.
 const MAX_EXPIRED_BATCHES: usize = 32;
-
-/// The keys of all batches, an index of their names, and the newest record.
-#[derive(Debug, Default)]
-pub struct Outcomes {
-    /// The oldest first.
-    batches: VecDeque<BatchKey>,
-    /// Number of the oldest batch. The numbers wrap around, and are not replicated.
-    first: u32,
-    /// One slot for each outcome. The code never iterates over it.
-    index: HashTable<Slot>,
-    /// Record of the last batch.
-    newest: BytesMut,
-    /// Length of the prefix of `newest` that the state has.
-    written: usize,
-}
-
-/// A batch that has an outcome of a name with this hash. A collision only costs a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Slot {
-    hash: u32,
-    batch: u32,
-}
-
-/// A change of the newest record that the state lacks.
-pub struct Unwritten {
-    pub key: Bytes,
-    pub old: Option<Bytes>,
-    pub new: Bytes,
-}
-
-fn hash_of(name: &Name) -> u32 {
-    (Tally::of_parts(&[name.bytes()]).hash >> 32) as u32
-}
-
-/// Returns the hash for the table, which uses both its lowest and its highest bits.
-fn spread(hash: u32) -> u64 {
-    u64::from(hash) << 32 | u64::from(hash)
-}
-
-impl Outcomes {
-    /// Returns the expiry time of the oldest batch.
-    pub fn next_expiry_ms(&self) -> Option<u64> {
-        self.batches.front().map(|key| key.deadline_ms)
-    }
-
-    /// Returns the change that the state lacks, and counts it as written.
-    pub fn take_unwritten(&mut self) -> Option<Unwritten> {
-        let key = self.batches.back().filter(|_| self.written < self.newest.len())?.encode();
-        let new = Bytes::copy_from_slice(&self.newest);
-        let written = std::mem::replace(&mut self.written, new.len());
-        Some(Unwritten { key, old: (written > 0).then(|| new.slice(..written)), new })
-    }
-
-    fn number_at(&self, offset: usize) -> u32 {
-        self.first.wrapping_add(u32::try_from(offset).expect("the number of batches is limited"))
-    }
-
-    /// Adds an outcome of the newest batch to the index.
-    fn add_to_index(&mut self, name: &Name) {
-        let slot = Slot { hash: hash_of(name), batch: self.number_at(self.batches.len() - 1) };
-        self.index.insert_unique(spread(slot.hash), slot, |slot| spread(slot.hash));
-    }
-
-    /// Returns the offsets of the batches that may have this name, in rising order.
-    fn offsets_of(&self, name: &Name) -> Vec<usize> {
-        let hash = hash_of(name);
-        let slots = self.index.iter_hash(spread(hash)).filter(|slot| slot.hash == hash);
-        let mut offsets: Vec<_> = slots.map(|slot| slot.batch.wrapping_sub(self.first) as usize).collect();
-        offsets.sort_unstable();
-        offsets.dedup();
-        offsets
-    }
-}
 
 impl Partition {
     /// Stores the outcome of an attempt that has none yet.
@@ -161,21 +86,13 @@ impl Partition {
         for _ in 0..self.outcomes.batches.iter().take(MAX_EXPIRED_BATCHES).take_while(is_due).count() {
             self.remove_oldest_batch(state)?;
         }
-        // A partition that was busy must not keep its memory.
-        let Outcomes { index, batches, .. } = &mut self.outcomes;
-        if index.capacity() > 64 + 4 * index.len() {
-            index.shrink_to(2 * index.len(), |slot| spread(slot.hash));
-            batches.shrink_to(2 * batches.len());
-        }
+        self.outcomes.shrink();
         Ok(())
     }
 
     fn remove_oldest_batch(&mut self, state: &mut dyn State) -> Result<(), Error> {
         for (id, _) in self.read_batch(state, 0)? {
-            let slot = Slot { hash: hash_of(&id.name), batch: self.outcomes.first };
-            if let Ok(entry) = self.outcomes.index.find_entry(spread(slot.hash), |other| *other == slot) {
-                entry.remove();
-            }
+            self.outcomes.remove_from_index(&id.name);
         }
         let key = self.outcomes.batches.pop_front().expect("the batch was just read");
         self.outcomes.first = self.outcomes.first.wrapping_add(1);

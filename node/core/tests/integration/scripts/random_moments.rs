@@ -91,7 +91,7 @@ impl Store {
 
     fn apply(&mut self, command: Command) -> Applied {
         self.index += 1;
-        let entry = Entry { clock_ms: self.clock_ms, rules: Rules::Second, command }.encode();
+        let entry = Entry { clock_ms: self.clock_ms, rules: Rules::Third, command }.encode();
         self.partition.apply(&mut self.state, self.index, entry).unwrap()
     }
 
