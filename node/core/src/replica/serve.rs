@@ -330,8 +330,11 @@ impl Replica {
                 ));
             }
             Some(position) => {
-                // The lock wait time does not extend the deadline for committing the entry.
-                let deadline = deadline - lock_wait;
+                // The lock wait time does not extend the deadline for committing the entry. But a retry arrives with a
+                // part of its wait used up. Without time of its own, it would fail again and again on a slow disk.
+                let for_retry = deadline.min(now + self.settings.election_timeout);
+                let commit_by = Some(deadline - lock_wait).filter(|commit_by| *commit_by > now).unwrap_or(for_retry);
+                let (deadline, lock_wait) = (commit_by, deadline.since(commit_by));
                 self.pending.proposals.push(Proposal {
                     position,
                     request: id,
