@@ -83,6 +83,19 @@ const CLIENT: Step = Step {
     ..CHECK
 };
 
+/// Default values for the comparisons with etcd. Go builds etcd and etcdctl for them.
+const ORACLE: Step = Step {
+    folder: ETCD,
+    environment: WITHOUT_CGO,
+    needs: &[Tool::Go],
+    inputs: Some(Inputs { package: "annulus", paths: &[ETCD] }),
+    ..CLIENT
+};
+
+/// All builds of etcd's packages use the same settings, so that they share Go's cache.
+const WITHOUT_CGO: &[(&str, &str)] = &[("CGO_ENABLED", "0")];
+
+const ETCD: &str = "tests/etcd";
 const PYTHON: &str = "node/clients/python";
 const JAVASCRIPT: &str = "node/clients/javascript";
 const GO: &str = "node/clients/go";
@@ -139,6 +152,13 @@ pub(crate) const STEPS: &[Step] = &[
         inputs: Some(Inputs { package: "annulus", paths: &["tests/browser", "tests/clients"] }),
         ..CLIENT
     },
+    Step {
+        name: "etcd",
+        command: "go test -count=1 -timeout=1h -skip=Etcdctl ./oracle",
+        seeds: Some(Seeds { default: 1, ci: 3 }),
+        ..ORACLE
+    },
+    Step { name: "etcdctl", command: "go test -count=1 -run=Etcdctl ./oracle", ..ORACLE },
     Step {
         name: "released-python",
         command: "tests/compatibility/released client python python3 -m unittest",
@@ -201,7 +221,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "shellcheck",
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/buckets tests/campaign tests/compatibility/released",
+        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/buckets tests/campaign tests/compatibility/released tests/etcd/programs tests/etcd/run",
         needs: &[Tool::Shellcheck],
         ..CHECK
     },
@@ -227,11 +247,47 @@ pub(crate) const STEPS: &[Step] = &[
     },
     // ESLint, and the type checker of TypeScript.
     Step { name: "eslint", command: "npm run lint", folder: JAVASCRIPT, needs: &[Tool::Eslint], ..CHECK },
-    Step { name: "gofmt", command: "gofmt -d node/clients/go tests/kstatus", needs: &[Tool::Gofmt], ..CHECK },
+    Step {
+        name: "gofmt",
+        command: "gofmt -d node/clients/go tests/etcd tests/kstatus",
+        needs: &[Tool::Gofmt],
+        ..CHECK
+    },
     Step { name: "go-vet", command: "go vet ./...", folder: GO, needs: &[Tool::Go], ..CHECK },
     Step { name: "staticcheck", command: "staticcheck ./...", folder: GO, needs: &[Tool::Staticcheck], ..CHECK },
     Step { name: "kstatus", command: "go test -count=1 -vet=all ./...", folder: KSTATUS, needs: &[Tool::Go], ..CHECK },
     Step { name: "kstatus-lint", command: "staticcheck ./...", folder: KSTATUS, needs: &[Tool::Staticcheck], ..CHECK },
+    // `tests/etcd/run` lints the programs that need Kubernetes or jetcd to compile.
+    Step {
+        name: "etcd-vet",
+        command: "go vet ./... annulus.dev/tests/etcd/servers/...",
+        folder: ETCD,
+        environment: WITHOUT_CGO,
+        needs: &[Tool::Go],
+        ..CHECK
+    },
+    Step {
+        name: "etcd-lint",
+        command: "staticcheck ./... annulus.dev/tests/etcd/servers/...",
+        folder: ETCD,
+        environment: WITHOUT_CGO,
+        needs: &[Tool::Staticcheck],
+        ..CHECK
+    },
+    Step {
+        name: "etcd-eslint",
+        command: "npm --prefix node/clients/javascript exec --no -- \
+                  eslint --config node/clients/javascript/eslint.config.js tests/etcd/clients/javascript",
+        needs: &[Tool::Eslint],
+        ..CHECK
+    },
+    Step {
+        name: "etcd-fmt",
+        command: "cargo fmt --check",
+        folder: "tests/etcd/clients/rust",
+        needs: &[Tool::Rustfmt],
+        ..CHECK
+    },
     // Builds the binary that the README's first command runs.
     Step { name: "build", command: "cargo build --release --package annulus --no-default-features", ..CHECK },
     Step {
@@ -268,6 +324,7 @@ pub(crate) const SEPARATE_CHECKS: &[(&str, &str)] = &[
     ("a Kubernetes store updated from an older release", "ANNULUS_OLDER_TAG=TAG .ci/kubernetes releases"),
     ("the long campaign of faults", "tests/campaign"),
     ("backups to MinIO and SeaweedFS", "tests/buckets ANNULUS"),
+    ("real programs on the etcd API", "tests/etcd/run ANNULUS"),
     ("known vulnerabilities", "cargo deny check advisories"),
 ];
 
@@ -318,7 +375,8 @@ mod tests {
                     "ruff-format",
                     "mypy"
                 ][..],
-                &clients
+                &clients,
+                &["etcd-vet", "etcd-lint", "etcd-eslint", "etcd-fmt"]
             ]
             .concat()
         );

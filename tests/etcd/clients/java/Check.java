@@ -1,0 +1,40 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import io.etcd.jetcd.ByteSequence;
+import io.etcd.jetcd.Client;
+import io.etcd.jetcd.KV;
+import io.etcd.jetcd.Lock;
+import io.etcd.jetcd.lock.LockResponse;
+import io.etcd.jetcd.options.WatchOption;
+import java.util.concurrent.CompletableFuture;
+
+/** Puts, watches and locks with jetcd. The arguments are a URL and a prefix for keys. */
+final class Check {
+  public static void main(String[] arguments) throws Exception {
+    try (Client client = Client.builder().endpoints(arguments[0]).build()) {
+      putAndWatch(client, ByteSequence.from(arguments[1] + "/key", UTF_8));
+      lock(client, ByteSequence.from(arguments[1] + "/lock", UTF_8));
+    }
+    System.exit(0);
+  }
+
+  private static void putAndWatch(Client client, ByteSequence key) throws Exception {
+    KV keys = client.getKVClient();
+    WatchOption fromNow = WatchOption.builder().withRevision(keys.get(key).get().getHeader().getRevision() + 1).build();
+    CompletableFuture<ByteSequence> change = new CompletableFuture<>();
+    client.getWatchClient().watch(key, fromNow, batch -> batch.getEvents().forEach(event -> change.complete(event.getKeyValue().getValue())));
+    keys.put(key, ByteSequence.from("one", UTF_8)).get();
+    System.out.println("get=" + keys.get(key).get().getKvs().get(0).getValue().toString(UTF_8));
+    System.out.println("watch=" + change.get().toString(UTF_8));
+  }
+
+  private static void lock(Client client, ByteSequence name) throws Exception {
+    Lock locks = client.getLockClient();
+    ByteSequence held = locks.lock(name, client.getLeaseClient().grant(60).get().getID()).get().getKey();
+    CompletableFuture<LockResponse> waiting = locks.lock(name, client.getLeaseClient().grant(60).get().getID());
+    System.out.println("excluded=" + (waiting.copy().completeOnTimeout(null, 1, SECONDS).get() == null));
+    locks.unlock(held).get();
+    System.out.println("acquired=" + !waiting.get().getKey().equals(held));
+  }
+}

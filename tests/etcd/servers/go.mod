@@ -1,0 +1,3 @@
+module annulus.dev/tests/etcd/servers
+
+go 1.26.0

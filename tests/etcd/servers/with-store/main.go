@@ -1,0 +1,118 @@
+// With-store runs a command against a temporary store.
+//
+//	with-store [-kill] COMMAND [ARGUMENT...]
+//
+// The command gets a URL as its first argument. Like a Service in Kubernetes, that address passes each connection to a running member.
+//
+// With -kill, the members are killed and restarted in turn. A write that is in progress during a kill has an unknown outcome. If the
+// command can't repeat a write, it can delay the next kill with a lock on the file in KILL_LOCK.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"annulus.dev/tests/etcd/servers"
+)
+
+// pause is the time that a member stays down, and the time between its return and the next kill.
+const pause = 2 * time.Second
+
+func main() {
+	kills := flag.Bool("kill", false, "kill and restart the members in turn")
+	flag.Parse()
+	if err := run(*kills, flag.Args()); err != nil {
+		fmt.Fprintln(os.Stderr, "with-store:", err)
+		os.Exit(1)
+	}
+}
+
+func run(kills bool, words []string) (err error) {
+	if len(words) == 0 {
+		return errors.New("the command is missing")
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	store, err := servers.StartTested()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Stop()) }()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	go balance(listener, store.Addresses())
+
+	command := exec.CommandContext(ctx, words[0], append([]string{"http://" + listener.Addr().String()}, words[1:]...)...)
+	command.Stdout, command.Stderr = os.Stdout, os.Stderr
+	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) }
+	if !kills {
+		return command.Run()
+	}
+	lock, err := os.CreateTemp("", "annulus-kill-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(lock.Name())
+	command.Env = append(os.Environ(), "KILL_LOCK="+lock.Name())
+	killed := make(chan error)
+	go func() { killed <- killInTurn(ctx, store, int(lock.Fd())) }()
+	err = command.Run()
+	stop()
+	return errors.Join(err, <-killed, lock.Close())
+}
+
+func killInTurn(ctx context.Context, store *servers.Store, lock int) error {
+	for count := 0; ; count++ {
+		if time.Sleep(pause); ctx.Err() != nil {
+			fmt.Printf("members were killed %d times\n", count)
+			return nil
+		}
+		member := store.Members[count%len(store.Members)]
+		if err := errors.Join(syscall.Flock(lock, syscall.LOCK_EX), member.Kill(), syscall.Flock(lock, syscall.LOCK_UN)); err != nil {
+			return err
+		}
+		time.Sleep(pause)
+		if err := errors.Join(member.Start(), member.AwaitReads()); err != nil {
+			return err
+		}
+	}
+}
+
+func balance(listener net.Listener, addresses []string) {
+	for {
+		client, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		addresses = slices.Concat(addresses[1:], addresses[:1])
+		go forward(client, addresses)
+	}
+}
+
+// forward connects a client to the first member that accepts, until one of them closes the connection.
+func forward(client net.Conn, addresses []string) {
+	defer client.Close()
+	for _, address := range addresses {
+		if member, err := net.Dial("tcp", address); err == nil {
+			go func() {
+				defer member.Close()
+				io.Copy(member, client)
+			}()
+			io.Copy(client, member)
+			return
+		}
+	}
+}
