@@ -7,6 +7,7 @@
 //!
 //! Rules only allow. Everything that no rule allows is denied. This crate opens no files or sockets, and reads no clock.
 
+mod keyspace;
 mod policy;
 mod rights;
 mod rule;
@@ -14,6 +15,7 @@ mod settings;
 #[cfg(feature = "verify")]
 mod verify;
 
+pub use keyspace::{FullPolicy, KeyspaceRule, KeyspaceRules};
 pub use policy::{Invalid, Jwk, MAX_POLICY_BYTES, MIN_TOKEN_BYTES, Policy, ServiceAccounts, Token, VersionedPolicy};
 pub use rights::{Rights, RuleIndex};
 pub use rule::{Can, Grant, Rule, Subject, check_user_name};

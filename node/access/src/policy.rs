@@ -109,6 +109,13 @@ pub(crate) fn hash(token: &[u8]) -> String {
     Sha256::digest(token).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+pub(crate) fn check_rule_name(name: &str) -> Result<(), Invalid> {
+    if !(1..=512).contains(&name.len()) || name.contains(char::is_control) {
+        return Err(Invalid("the name of a rule must have 1 to 512 bytes, without control characters".to_owned()));
+    }
+    Ok(())
+}
+
 impl Policy {
     /// Returns the first validation error. The size is not checked.
     pub fn validate(&self) -> Result<(), Invalid> {
@@ -128,11 +135,7 @@ impl Policy {
             }
         }
         for (name, rule) in &self.rules {
-            if !(1..=512).contains(&name.len()) || name.contains(char::is_control) {
-                return Err(Invalid(
-                    "the name of a rule must have 1 to 512 bytes, without control characters".to_owned(),
-                ));
-            }
+            check_rule_name(name)?;
             rule.validate().map_err(|reason| Invalid(format!("rule `{name}`: {reason}")))?;
         }
         Ok(())

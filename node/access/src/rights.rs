@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use crate::keyspace::KeyspaceRule;
 use crate::rule::{Can, Grant, Rule};
 
 /// Everything that one subject may do.
@@ -10,6 +11,13 @@ use crate::rule::{Can, Grant, Rule};
 pub struct Rights {
     /// Sorted prefixes of each right. None starts with another one, so only the last prefix before a name can match it.
     prefixes: [Vec<Box<[u8]>>; Can::ALL.len()],
+    keyspace: Option<Keyspace>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Keyspace {
+    name: String,
+    may_write: bool,
 }
 
 impl Rights {
@@ -40,9 +48,15 @@ impl Rights {
         !self.prefixes[can as usize].is_empty()
     }
 
+    /// Returns the name of the keyspace to which the right applies. No right on keys, and not even `Admin`, includes a keyspace.
+    pub fn keyspace(&self, can: Can) -> Option<&str> {
+        let Keyspace { name, may_write } = self.keyspace.as_ref()?;
+        (can == Can::Read || (can == Can::Write && *may_write)).then_some(name)
+    }
+
     /// Whether there is no right at all.
     pub fn is_empty(&self) -> bool {
-        self.prefixes.iter().all(Vec::is_empty)
+        self.prefixes.iter().all(Vec::is_empty) && self.keyspace.is_none()
     }
 
     /// Whether the grant gives nothing beyond these rights.
@@ -71,6 +85,7 @@ pub struct RuleIndex {
 #[derive(Debug, Default)]
 struct SubjectRules {
     grants: Vec<Arc<[Grant]>>,
+    keyspace: Option<Keyspace>,
     rights: OnceLock<Arc<Rights>>,
 }
 
@@ -90,9 +105,24 @@ impl RuleIndex {
         Self { subjects }
     }
 
+    /// Adds valid rules for keyspaces.
+    pub fn with_keyspaces<'a>(mut self, rules: impl IntoIterator<Item = &'a KeyspaceRule>) -> Self {
+        for rule in rules {
+            for subject in &rule.subjects {
+                let own = self.subjects.entry(subject.to_string()).or_default();
+                own.rights.take();
+                let keyspace =
+                    own.keyspace.get_or_insert_with(|| Keyspace { name: rule.keyspace.clone(), may_write: false });
+                keyspace.may_write |= keyspace.name == rule.keyspace && rule.can.contains(&Can::Write);
+            }
+        }
+        self
+    }
+
     /// The rights of the subject with this name.
     pub fn rights_of(&self, subject: &str) -> Arc<Rights> {
-        let Some(SubjectRules { grants, rights }) = self.subjects.get(subject) else { return Arc::default() };
-        Arc::clone(rights.get_or_init(|| Arc::new(Rights::of(grants.iter().flat_map(|grants| grants.iter())))))
+        let Some(SubjectRules { grants, keyspace, rights }) = self.subjects.get(subject) else { return Arc::default() };
+        let grants = grants.iter().flat_map(|grants| grants.iter());
+        Arc::clone(rights.get_or_init(|| Arc::new(Rights { keyspace: keyspace.clone(), ..Rights::of(grants) })))
     }
 }

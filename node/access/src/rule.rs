@@ -94,14 +94,19 @@ impl Rule {
         if self.subjects.is_empty() || self.allow.is_empty() {
             return Err("`subjects` and `allow` must each have at least one item".to_owned());
         }
-        for (index, subject) in self.subjects.iter().enumerate() {
-            subject.validate().map_err(|reason| format!("subjects[{index}]: {reason}"))?;
-        }
+        validate_subjects(&self.subjects)?;
         for (index, grant) in self.allow.iter().enumerate() {
             grant.validate().map_err(|reason| format!("allow[{index}]: {reason}"))?;
         }
         Ok(())
     }
+}
+
+pub(crate) fn validate_subjects(subjects: &[Subject]) -> Result<(), String> {
+    for (index, subject) in subjects.iter().enumerate() {
+        subject.validate().map_err(|reason| format!("subjects[{index}]: {reason}"))?;
+    }
+    Ok(())
 }
 
 impl Subject {

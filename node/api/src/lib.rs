@@ -24,6 +24,7 @@ pub mod check;
 pub mod header;
 mod id;
 pub mod key;
+pub mod keyspace;
 pub mod lock;
 mod names;
 pub mod openapi;

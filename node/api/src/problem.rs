@@ -78,6 +78,8 @@ kinds! {
     LockNotFound "lock-not-found" 404 "No client holds the lock";
     /// No partition knows of the transaction.
     TxnNotFound "txn-not-found" 404 "The transaction is not known";
+    /// The store has no keyspace with this name.
+    KeyspaceNotFound "keyspace-not-found" 404 "The keyspace does not exist";
     /// The path does not take this method.
     MethodNotAllowed "method-not-allowed" 405 "The method is not allowed";
     /// The body did not arrive in time.
@@ -122,6 +124,10 @@ kinds! {
     RecoveryInterrupted "recovery-interrupted" 500 "The recovery was interrupted";
     /// A new member does not match the request, or does not identify itself.
     MemberMismatch "member-mismatch" 409 "A member does not match the request";
+    /// A keyspace has this name already.
+    KeyspaceExists "keyspace-exists" 409 "The keyspace exists already";
+    /// The partition of the name has its maximum number of keyspaces.
+    TooManyKeyspaces "too-many-keyspaces" 409 "The partition has too many keyspaces";
     /// A restore needs a store without keys.
     StoreNotEmpty "store-not-empty" 409 "The store contains keys";
     /// Another restore is unfinished, or this one was cancelled.
@@ -152,6 +158,8 @@ kinds! {
     InvalidBootstrap "invalid-bootstrap" 422 "The description of the store is invalid";
     /// The policy is invalid, or can't follow the current one.
     InvalidPolicy "invalid-policy" 422 "The policy is invalid";
+    /// The name of the keyspace is invalid, or a setting is out of range.
+    InvalidKeyspace "invalid-keyspace" 422 "The name or a setting of the keyspace is invalid";
     /// The member list is invalid.
     InvalidMembers "invalid-members" 422 "The member list is invalid";
     /// The replication factor is out of range.

@@ -262,6 +262,23 @@ routes! {
         name: "admin_check", path: "/admin/v1/check", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("GET", Right::Admin), operation("POST", Right::Admin)] },
     }
+    /// All keyspaces.
+    AdminKeyspaces {
+        name: "admin_keyspaces", path: "/admin/v1/keyspaces", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin)] },
+    }
+    /// The settings and the size of a keyspace.
+    AdminKeyspace {
+        name: "admin_keyspace", path: "/admin/v1/keyspaces/{name}", ports: ADMIN, relay: Relay::None,
+        operations: const {
+            &[
+                operation("GET", Right::Admin),
+                operation("POST", Right::Admin),
+                operation("PATCH", Right::Admin),
+                operation("DELETE", Right::Admin),
+            ]
+        },
+    }
     /// Whether the member may lead partitions.
     AdminEvict {
         name: "admin_evict", path: "/admin/v1/leaders/evict", ports: ADMIN, relay: Relay::None,

@@ -1,7 +1,7 @@
 //! The admin API: changes the members of a store and reports the progress. Used by the operator.
 //!
 //! Requests go to the admin port of any member, which forwards them to the leader of the map. If a member does not
-//! respond, the next one is tried. All changes except [`Admin::remove`] and [`Admin::recover`] are idempotent. They are
+//! respond, the next one is tried. All changes except removals and [`Admin::recover`] are idempotent. They are
 //! retried until the deadline, even if the first attempt may have been applied.
 //!
 //! This module never resubmits a change after a concurrent change, and never reports an unknown outcome as a failure.
@@ -9,10 +9,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use annulus_access::VersionedPolicy;
+use annulus_access::{FullPolicy, VersionedPolicy};
 use annulus_api::admin::{self as api, EpochChanged, MembersChanged, PolicyChanged, ReplicationFactor};
 use annulus_api::header::OPERATOR_FENCE;
 use annulus_api::plan;
+use annulus_api::problem::Kind;
 use annulus_api::route::Route;
 use annulus_types::id::MemberId;
 use annulus_types::member::MemberState;
@@ -39,8 +40,8 @@ use crate::wire;
 const ROUND_WAIT: Duration = Duration::from_millis(50);
 /// A retryable attempt times out after the call's timeout divided by this number.
 const ATTEMPT_DIVISOR: u32 = 4;
-/// Maximum time for which a member waits for the leaders of a check.
-const MAX_CHECK_WAIT: Duration = Duration::from_secs(5);
+/// Maximum time for which a member waits for the leaders of partitions.
+const MAX_LEADER_WAIT: Duration = Duration::from_secs(5);
 /// A rejected change is not retried with less time left. The response would come too late, and the outcome would be unknown.
 const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
 
@@ -461,7 +462,7 @@ impl Admin {
     /// [`Error::Conflict`] if some members may run a release without checks (`update-unfinished`). [`Error::Refused`] with status 404 if the
     /// responding member does.
     pub async fn start_check(&self) -> Result<Check> {
-        let message = self.message(Method::POST, &self.check_path(), Bytes::new())?;
+        let message = self.message(Method::POST, &self.with_leader_wait(Route::AdminCheck.path()), Bytes::new())?;
         read(&self.run(message, Safety::Idempotent).await?).map(Check::from_body)
     }
 
@@ -471,13 +472,13 @@ impl Admin {
     ///
     /// As [`Admin::start_check`].
     pub async fn check(&self) -> Result<Check> {
-        self.get_json(&self.check_path()).await.map(Check::from_body)
+        self.get_json(&self.with_leader_wait(Route::AdminCheck.path())).await.map(Check::from_body)
     }
 
     /// The member must stop waiting for partitions without a leader before the attempt times out.
-    fn check_path(&self) -> String {
-        let wait = (self.deadline / (ATTEMPT_DIVISOR + 1)).min(MAX_CHECK_WAIT);
-        format!("{}?timeout={}ms", Route::AdminCheck.path(), wait.as_millis().max(1))
+    pub(crate) fn with_leader_wait(&self, path: &str) -> String {
+        let wait = (self.deadline / (ATTEMPT_DIVISOR + 1)).min(MAX_LEADER_WAIT);
+        format!("{path}?timeout={}ms", wait.as_millis().max(1))
     }
 
     /// Lists the lost members and the copies that are left. Needs no quorum, and changes nothing.
@@ -513,6 +514,25 @@ impl Admin {
     /// [`Error::Conflict`] if the store has another version (`policy-changed`), or if members are not ready for the
     /// change (`update-unfinished`, `tls-step-waits`).
     pub async fn put_policy(&self, policy: &VersionedPolicy) -> Result<u64> {
+        self.replace_policy(policy).await
+    }
+
+    /// Like [`Admin::policy`], but includes the rules for keyspaces.
+    pub async fn full_policy(&self) -> Result<FullPolicy> {
+        let path = Route::AdminPolicy.path();
+        match self.get_json(&format!("{path}?keyspace_rules=true")).await {
+            // The member's release has no keyspaces.
+            Err(Error::Refused(problem)) if problem.is(Kind::UnknownParameter) => self.get_json(path).await,
+            result => result,
+        }
+    }
+
+    /// Like [`Admin::put_policy`], but also replaces the rules for keyspaces.
+    pub async fn put_full_policy(&self, policy: &FullPolicy) -> Result<u64> {
+        self.replace_policy(policy).await
+    }
+
+    async fn replace_policy(&self, policy: &impl Serialize) -> Result<u64> {
         let message = self.message(Method::PUT, Route::AdminPolicy.path(), json(policy))?;
         Ok(read::<PolicyChanged>(&self.run(message, Safety::Guarded).await?)?.version)
     }
@@ -523,7 +543,7 @@ impl Admin {
         Ok(read::<EpochChanged>(&self.run(message, safety).await?)?.epoch)
     }
 
-    async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+    pub(crate) async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         let reply = self.run(self.message(Method::GET, path, Bytes::new())?, Safety::Read).await?;
         serde_json::from_slice(&reply.body).map_err(|error| Error::UnexpectedAnswer { reason: error.to_string() })
     }

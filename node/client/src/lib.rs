@@ -16,6 +16,7 @@
 //! - [`watch`] receives every change of some keys or locks.
 //! - [`Moment`] reads all keys as they were at one time.
 //! - [`Admin`](admin::Admin) changes the members of a store. [`Nodes`](node::Nodes) queries individual nodes.
+//! - [`keyspaces`] manages the keyspaces that clients of etcd use.
 //! - [`check`] describes the checks of the replicas, and the damage that members have found.
 //! - [`Sidecar`](sidecar::Sidecar) serves the store on localhost, for applications without a client library.
 //!
@@ -61,6 +62,8 @@ mod fence;
 mod fetch;
 mod holder;
 mod keys;
+#[cfg(feature = "admin")]
+pub mod keyspaces;
 mod liveness;
 pub mod lock;
 mod long_body;

@@ -1,5 +1,6 @@
 //! Policies, rights and tokens.
 
+mod keyspaces;
 mod policies;
 mod rights;
 mod tokens;

@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::policy;
 use crate::problem::Problem;
 use crate::watch::EventName;
-use crate::{Id, Page, admin, backup, check, key, lock, plan, recovery, ring, txn, watch};
+use crate::{Id, Page, admin, backup, check, key, keyspace, lock, plan, recovery, ring, txn, watch};
 
 const PATHS: &str = include_str!("paths.json");
 /// The place of the schemas in [`PATHS`]. They are inserted as text, so that the paths keep their order.
@@ -43,6 +43,7 @@ fn schemas() -> BTreeMap<String, Schema> {
     add!(admin::Status<policy::MemberSecurity>, admin::Bootstrap, admin::Bootstrapped, admin::Members);
     add!(admin::MembersChanged, admin::ReplicationFactor, admin::EpochChanged, admin::Evicted, admin::EvictionEnded);
     add!(policy::VersionedPolicy, admin::PolicyChanged, check::Check);
+    add!(keyspace::KeyspaceList, keyspace::KeyspaceSettings);
     add!(recovery::RecoveryPreview, recovery::RecoveryConfirmation, recovery::Recovered);
     add!(backup::Keep, backup::MomentList, backup::BackupPart<Object, Object>);
     add!(backup::RestoreBegin, backup::RestoreFinish, backup::Restore);

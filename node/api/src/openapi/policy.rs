@@ -1,6 +1,7 @@
 //! Schemas of the types of `annulus-access`, which does not depend on schemars.
 //!
 //! Each struct is a remote definition for serde, so it does not compile if its fields differ from those of the original.
+//! Serde can't do that for `FullPolicy` and `KeyspaceRule`, which are not exhaustive.
 
 #![allow(dead_code, reason = "only the schemas are used")]
 
@@ -54,11 +55,26 @@ pub(super) struct MemberSecurity {
 
 /// The policy of a store, and the number of its changes.
 #[derive(Deserialize, JsonSchema)]
-#[serde(remote = "access::VersionedPolicy", deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
+#[schemars(transform = optional(&["version", "policy"]))]
 pub(super) struct VersionedPolicy {
     version: u64,
     #[schemars(with = "Policy")]
     policy: access::Policy,
+    /// Rules by their names. Returned only with `keyspace_rules=true`, once all members support keyspaces. A request without
+    /// this field keeps them, except for subjects that it removes from the rule of the same name in `policy.rules`.
+    keyspace_rules: BTreeMap<String, KeyspaceRule>,
+}
+
+/// Gives one keyspace to all subjects. A subject can have only one keyspace.
+#[derive(Deserialize, JsonSchema)]
+struct KeyspaceRule {
+    #[schemars(with = "Vec<Subject>", length(min = 1))]
+    subjects: Vec<access::Subject>,
+    keyspace: String,
+    /// `read`, or `read` and `write`.
+    #[schemars(with = "Vec<Value>", length(min = 1), extend("items" = {"enum": [Can::Read, Can::Write]}))]
+    can: Vec<Can>,
 }
 
 /// All security settings of a store.

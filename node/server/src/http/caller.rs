@@ -25,6 +25,7 @@ use annulus_api::route::Right;
 use annulus_core::partition::txn::{Action, Name};
 use annulus_core::txn::Transaction;
 use annulus_http::{Kind, Problem};
+use annulus_types::keyspace;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -42,20 +43,32 @@ pub(super) struct Caller {
     /// Separates its idempotency keys and transactions from those of other subjects.
     scope: Option<String>,
     rights: Arc<Rights>,
+    /// The keyspace that the rules give to the subject.
+    keyspace: Option<keyspace::Name>,
     /// Whether the port is open, so that rights do not matter.
     is_unrestricted: bool,
 }
 
+/// The keyspace that serves the etcd requests of a caller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct KeyspaceAccess {
+    pub(super) name: keyspace::Name,
+    pub(super) may_write: bool,
+    /// Whether it is created at its first use, as `default` of an open store is.
+    pub(super) creates: bool,
+}
+
 impl Caller {
     pub(super) fn anonymous(is_unrestricted: bool) -> Self {
-        Self { subject: None, scope: None, rights: Arc::default(), is_unrestricted }
+        Self { subject: None, scope: None, rights: Arc::default(), keyspace: None, is_unrestricted }
     }
 
     /// `has_policy`: the store has the format level for scopes. They also apply in an open store, so that a repeated request is
     /// recognised after the change to `Authenticated`.
     pub(super) fn new(subject: String, rights: Arc<Rights>, is_unrestricted: bool, has_policy: bool) -> Self {
         let scope = has_policy.then(|| URL_SAFE_NO_PAD.encode(&Sha256::digest(&subject)[..HASH_BYTES]));
-        Self { subject: Some(subject), scope, rights, is_unrestricted }
+        let keyspace = rights.keyspace(Can::Read).and_then(|name| name.parse().ok());
+        Self { subject: Some(subject), scope, rights, keyspace, is_unrestricted }
     }
 
     pub(super) fn subject(&self) -> Option<&str> {
@@ -73,6 +86,19 @@ impl Caller {
 
     pub(super) fn check(&self, can: Can, name: &[u8]) -> Result<(), Problem> {
         if self.may(can, name) { Ok(()) } else { Err(self.forbidden(can)) }
+    }
+
+    /// Returns the keyspace of the caller's rule. In an open store, all other callers share `default`.
+    pub(super) fn keyspace(&self) -> Result<KeyspaceAccess, Problem> {
+        let Some(name) = self.keyspace.clone().or(self.is_unrestricted.then_some(keyspace::Name::DEFAULT)) else {
+            let subject = self.subject().unwrap_or_default();
+            let detail = format!(
+                "no access rule gives `{subject}` a keyspace; add one with `annulus access apply`; nothing was changed"
+            );
+            return Err(Problem::new(Kind::Forbidden, detail).with("subject", subject));
+        };
+        let is_open = self.is_unrestricted && name == keyspace::Name::DEFAULT;
+        Ok(KeyspaceAccess { name, may_write: is_open || self.rights.keyspace(Can::Write).is_some(), creates: is_open })
     }
 
     /// Checks that the caller has the right of a route for at least one name.

@@ -28,6 +28,7 @@ mod gate;
 mod headers;
 mod history;
 mod json;
+mod keyspaces;
 mod kv;
 mod limits;
 mod listing;

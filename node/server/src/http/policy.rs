@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use annulus_access::{MAX_POLICY_BYTES, MemberTlsStep, VersionedPolicy};
+use annulus_access::{FullPolicy, KeyspaceRules, MAX_POLICY_BYTES, MemberTlsStep, Policy};
 use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
 use annulus_core::map::policy::{Outcome, POLICY_LEVEL, Record, Replace};
+use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
@@ -17,19 +18,31 @@ use tokio::task::spawn_blocking;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::headers::Headers;
-use super::json::{from_json, respond};
+use super::json::{from_json, respond, to_json};
 use super::{map_group, query};
 use crate::router::Router;
-use crate::security::{InEffect, follow, steps};
+use crate::security::{InEffect, document, follow, steps};
 
 /// The body may have white space.
 const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
 
 pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
-    let [] = query::parameters(parts.uri.query(), [])?;
+    let [with_keyspaces] = query::parameters(parts.uri.query(), ["keyspace_rules"])?;
+    let with_keyspaces = query::flag("keyspace_rules", with_keyspaces)?;
     let current = current(edge).await?;
-    let body = versioned_policy(current.version(), &edge.resources.security.document(&current));
-    Ok(content("application/json", edge.resources.memory.hold(body.into())?))
+    let (version, stored) = (current.version(), edge.resources.security.document(&current));
+    // Below the level, the field is omitted, because the client may send this body back to an older member.
+    let body = if document::has_keyspace_rules(&stored) || (with_keyspaces && edge.map()?.level >= KEYSPACE_LEVEL) {
+        in_background(move || {
+            let ((policy, rules), mut full) = (decode(&stored)?, FullPolicy::default());
+            (full.version, full.policy, full.keyspace_rules) = (version, policy, with_keyspaces.then_some(rules));
+            Ok(to_json(&full))
+        })
+        .await?
+    } else {
+        versioned_policy(version, &stored).into()
+    };
+    Ok(content("application/json", edge.resources.memory.hold(body)?))
 }
 
 pub(super) async fn put<R: Router>(
@@ -45,9 +58,11 @@ pub(super) async fn put<R: Router>(
     edge.check_level(POLICY_LEVEL, "a policy").await?;
     let current = current(edge).await?;
     let (base, from) = (current.version(), current.tls.members);
-    // A large policy would delay the other requests of this thread.
-    let parsed = spawn_blocking(move || parse(&body, base, from)).await;
-    let (document, to) = parsed.map_err(|_| Problem::temporary(Kind::NotReady, "this member is stopping"))??;
+    let replaced = Arc::clone(&current);
+    let (document, to) = in_background(move || parse(&body, &replaced)).await?;
+    if document::has_keyspace_rules(&document) {
+        edge.check_level(KEYSPACE_LEVEL, "a rule for a keyspace").await?;
+    }
     // This also covers a request that was started before the port was closed.
     if to == MemberTlsStep::Required && !caller.is_admin() {
         let detail = "`tls.members: Required` closes the admin port; send this request with the operator's certificate or the right \
@@ -87,20 +102,36 @@ async fn current<R: Router>(edge: &Edge<R>) -> Result<Arc<InEffect>, Problem> {
     Ok(security.in_effect())
 }
 
+/// Runs `work` on another thread, because a large policy would delay the other requests of this one.
+async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    spawn_blocking(work).await.map_err(|_| Problem::temporary(Kind::NotReady, "this member is stopping"))?
+}
+
+fn decode(stored: &[u8]) -> Result<(Policy, KeyspaceRules), Problem> {
+    document::decode(stored).map_err(|_| Problem::new(Kind::Internal, "the policy in effect can't be read"))
+}
+
 /// The document to store, and its TLS step.
-fn parse(body: &[u8], base: u64, step: MemberTlsStep) -> Result<(Bytes, MemberTlsStep), Problem> {
-    let VersionedPolicy { version, policy } = from_json(body)?;
-    if version != base {
-        return Err(changed(version, base));
+fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep), Problem> {
+    let mut full: FullPolicy = from_json(body)?;
+    if full.version != current.version() {
+        return Err(changed(full.version, current.version()));
     }
     let invalid = |reason: String| Problem::new(Kind::InvalidPolicy, format!("{reason}; nothing was changed"));
-    policy.validate_after(step).map_err(|error| invalid(error.0))?;
-    let document = serde_json::to_vec(&policy).expect("strings and numbers always serialise");
+    full.policy.validate_after(current.tls.members).map_err(|error| invalid(error.0))?;
+    full.validate_keyspace_rules().map_err(|error| invalid(error.0))?;
+    if full.keyspace_rules.is_none() && document::has_keyspace_rules(current.record.document()) {
+        let (replaced, rules) = decode(current.record.document())?;
+        full.inherit_keyspace_rules(&replaced, rules);
+    }
+    let document = document::encode(&full.policy, &full.keyspace_rules.unwrap_or_default());
     if document.len() > MAX_POLICY_BYTES {
         let reason = format!("the policy has {} bytes, and the limit is {MAX_POLICY_BYTES}", document.len());
         return Err(invalid(reason).with("limit", MAX_POLICY_BYTES));
     }
-    Ok((document.into(), policy.tls.members))
+    Ok((document, full.policy.tls.members))
 }
 
 async fn check_members<R: Router>(edge: &Edge<R>, from: MemberTlsStep, to: MemberTlsStep) -> Result<(), Problem> {

@@ -29,8 +29,8 @@ use super::port::Port;
 use super::resources::{Resources, SERVER};
 use super::watch::cors;
 use super::{
-    admin, backup, delete_prefix, evict, history, kv, lock, lock_view, members, openapi, plan, policy, probes, query,
-    recovery, renewals, ring, scan, touch, txn, txn_view, watch,
+    admin, backup, delete_prefix, evict, history, keyspaces, kv, lock, lock_view, members, openapi, plan, policy,
+    probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
 };
 use crate::metrics::Metrics;
 use crate::router::Router;
@@ -260,6 +260,8 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
             Route::AdminHistory => history::handle(self, parts.uri.query()).await,
             Route::AdminCheck => check::handle(self, parts).await,
+            Route::AdminKeyspaces => keyspaces::list(self, parts).await,
+            Route::AdminKeyspace => keyspaces::handle(self, parts, body).await,
             Route::AdminEvict => evict::handle(self, parts).await,
             Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
             Route::AdminRecovery => recovery::get(self, parts).await,

@@ -15,6 +15,7 @@
 //! `steps`, `http::gate` and `http::caller` have the invariants of TLS steps, tokens and rights.
 
 pub(crate) mod audit;
+pub(crate) mod document;
 pub(crate) mod follow;
 pub(crate) mod handshake;
 mod metrics;
@@ -23,7 +24,7 @@ pub(crate) mod steps;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use annulus_access::{Clients, MemberSecurity, MemberTlsStep, Policy, RuleIndex, Tls, Verifier};
+use annulus_access::{Clients, KeyspaceRules, MemberSecurity, MemberTlsStep, Policy, RuleIndex, Tls, Verifier};
 use annulus_core::map::Map;
 use annulus_core::map::policy::{POLICY_LEVEL, Record};
 use annulus_tls::MemberTls;
@@ -77,8 +78,9 @@ pub(crate) struct InEffect {
 pub(crate) struct PlainLink<'a>(&'a AtomicUsize);
 
 impl InEffect {
-    fn new(record: Record, policy: &Policy) -> Arc<Self> {
-        let (verifier, rules) = (Verifier::new(policy), RuleIndex::new(policy.rules.values()));
+    fn new(record: Record, policy: &Policy, keyspace_rules: &KeyspaceRules) -> Arc<Self> {
+        let verifier = Verifier::new(policy);
+        let rules = RuleIndex::new(policy.rules.values()).with_keyspaces(keyspace_rules.values());
         Arc::new(Self { record, clients: policy.clients, tls: policy.tls, verifier, rules })
     }
 
@@ -96,7 +98,7 @@ impl Default for Security {
 
 impl Security {
     pub(crate) fn new(tls: Option<MemberTls>, initial: Policy, audit: Audit) -> Self {
-        let in_effect = RwLock::new(InEffect::new(Record::default(), &initial));
+        let in_effect = RwLock::new(InEffect::new(Record::default(), &initial, &KeyspaceRules::new()));
         // Without a certificate, a member can only join an open store.
         let knows_policy = AtomicBool::new(tls.is_none());
         let (has_refreshed, has_tls_peer, plain_links) = Default::default();
@@ -133,8 +135,8 @@ impl Security {
     pub(crate) fn install(&self, record: Record) -> Result<(), Error> {
         let version = record.stamp().version;
         if version > 0 {
-            let policy: Policy = serde_json::from_slice(record.document())?;
-            let mut other = InEffect::new(record, &policy);
+            let (policy, keyspace_rules) = document::decode(record.document())?;
+            let mut other = InEffect::new(record, &policy, &keyspace_rules);
             let mut in_effect = self.in_effect.write().unwrap_or_else(PoisonError::into_inner);
             if version < in_effect.version() || other.record.stamp() == in_effect.record.stamp() {
                 return Ok(());
@@ -161,7 +163,7 @@ impl Security {
     /// The JSON of a version. Version 0 contains the initial settings.
     pub(crate) fn document(&self, policy: &InEffect) -> bytes::Bytes {
         match policy.version() {
-            0 => serde_json::to_vec(&self.initial).expect("strings and numbers always serialise").into(),
+            0 => document::encode(&self.initial, &KeyspaceRules::new()),
             _ => policy.record.document().clone(),
         }
     }

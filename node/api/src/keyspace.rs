@@ -1,0 +1,48 @@
+//! Administration of keyspaces.
+
+use serde::{Deserialize, Serialize};
+
+/// The settings and the size of a keyspace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Keyspace {
+    pub name: String,
+    /// The partition that stores the whole keyspace.
+    pub partition: u32,
+    pub revision: u64,
+    /// Reads and watches below this revision are rejected.
+    pub compacted_revision: u64,
+    pub keys: u64,
+    pub leases: u64,
+    /// Size of the current keys and leases.
+    pub bytes: u64,
+    /// Size of the earlier revisions.
+    pub history_bytes: u64,
+    /// Limit on `bytes`.
+    pub quota_bytes: u64,
+    /// Age at which revisions are compacted.
+    pub history_ms: u64,
+}
+
+/// The keyspaces of a store.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct KeyspaceList {
+    /// Ordered by name.
+    pub keyspaces: Vec<Keyspace>,
+    /// Partitions that did not respond. Their keyspaces are missing from the list.
+    pub unavailable: Vec<u32>,
+}
+
+/// Settings of a keyspace. An omitted field keeps its current value, or gets its default in a new keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeyspaceSettings {
+    /// Limit on the size of the current keys and leases, from 1 MiB to 8 GiB. The default is 2 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
+    /// Age at which revisions are compacted, from ten seconds to ten years. The default is one hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_ms: Option<u64>,
+}
