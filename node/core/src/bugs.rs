@@ -128,10 +128,22 @@ pub enum Bug {
     UnknownOutcomeForgotten,
     /// A partition does not find the outcomes that share a record.
     BatchedOutcomeIgnored,
+    /// A leader serves the gets of a keyspace after its lease has ended.
+    KeyspaceReadWithoutLease,
+    /// A keyspace acknowledges the renewal of a lease, but keeps its deadline.
+    KeepAliveIgnored,
+    /// Reads see the applied part of a large revision.
+    UnfinishedRevisionVisible,
+    /// A keyspace removes history that is not compacted.
+    SweepPassesFloor,
+    /// A watch of a keyspace skips a revision.
+    KeyspaceWatchGap,
+    /// A watch of a keyspace receives a revision twice.
+    KeyspaceWatchRepeat,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 49] = [
+pub const ALL: [(&str, Bug); 55] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -181,6 +193,12 @@ pub const ALL: [(&str, Bug); 49] = [
     ("stored-entries-empty", Bug::StoredEntriesEmpty),
     ("unknown-outcome-forgotten", Bug::UnknownOutcomeForgotten),
     ("batched-outcome-ignored", Bug::BatchedOutcomeIgnored),
+    ("keyspace-read-without-lease", Bug::KeyspaceReadWithoutLease),
+    ("keep-alive-ignored", Bug::KeepAliveIgnored),
+    ("unfinished-revision-visible", Bug::UnfinishedRevisionVisible),
+    ("sweep-passes-floor", Bug::SweepPassesFloor),
+    ("keyspace-watch-gap", Bug::KeyspaceWatchGap),
+    ("keyspace-watch-repeat", Bug::KeyspaceWatchRepeat),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -4,6 +4,7 @@
 
 pub mod id;
 pub mod key;
+pub mod keyspace;
 pub mod lock;
 pub mod member;
 pub mod quantity;

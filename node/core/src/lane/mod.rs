@@ -43,7 +43,7 @@ use crate::map::Map;
 use crate::map::level::MemberLevels;
 use crate::map::report::{REPORT_EVERY, Report};
 use crate::message::{Body, PeerMessage};
-use crate::partition::txn;
+use crate::partition::{keyspace, txn};
 use crate::replica::{Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings};
 use crate::state::{State, TableId};
 use crate::time::Instant;
@@ -411,6 +411,9 @@ impl<S: State> Lane<S> {
             Operation::Write(_) | Operation::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)) => {
                 self.pressure >= Pressure::RefuseEntries
             }
+            Operation::Keyspace(keyspace::Request::Write(_, keyspace::Command::Txn(_))) => {
+                self.pressure >= Pressure::RefuseEntries
+            }
             // The remaining operations complete earlier work, which frees memory.
             _ => false,
         };
@@ -523,6 +526,7 @@ impl<S: State> Lane<S> {
         }
         let mut has_sent_stored = false;
         self.round.reserve(self.dirty.len());
+        self.round.is_disk_behind = self.pressure > Pressure::None;
         loop {
             while let Some(group) = self.dirty.pop() {
                 self.is_dirty[group.0 as usize] = false;
@@ -557,6 +561,7 @@ impl<S: State> Lane<S> {
             pace,
             snapshots,
             has_stored_entries_due: _,
+            is_disk_behind: _,
         } = std::mem::take(&mut self.round);
         self.round.pace = pace;
         self.watches.limit_histories(recorded, &mut self.replicas);

@@ -22,6 +22,7 @@
 //! | 9 | large values in pieces, and logs for lagging followers, in the redb file; scans of several partitions |
 //! | 10 | the failed conditions in outcomes of transactions; ids of watches from which a reset continues |
 //! | 11 | third rules of partitions: outcomes of transactions with generated names share records; finish steps in the entries of other commands |
+//! | 12 | [keyspaces](crate::partition::keyspace) |
 
 pub use super::codec::SUPPORTED;
 

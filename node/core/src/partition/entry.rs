@@ -6,7 +6,7 @@ use crate::codec::{Reader, Result, Writer};
 use crate::group::Configure;
 use crate::partition::codec::{read_fenced, read_write, write_fenced, write_write};
 use crate::partition::command::{Change, Write};
-use crate::partition::{check, lock, moment, restore, txn};
+use crate::partition::{check, keyspace, lock, moment, restore, txn};
 
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +62,8 @@ pub enum Command {
     Restore(restore::Command),
     /// Count the records, or compare the replicas. Requires format level 8.
     Check(check::Command),
+    /// Change a keyspace. Requires format level 12.
+    Keyspace(keyspace::Name, keyspace::Command),
     /// Apply a command that [can take steps](Command::can_take_steps), and then finish transactions. Requires format level 11.
     WithSteps(Box<Command>, Vec<txn::FinishStep>),
 }
@@ -87,6 +89,7 @@ impl Command {
             Self::Txn(txn::Command::Alone(txn::Alone { part, .. })) => part.bytes(),
             Self::Txn(txn::Command::Prepare(prepare)) => prepare.part.bytes(),
             Self::WithSteps(command, _) => command.payload_bytes(),
+            Self::Keyspace(name, keyspace::Command::Txn(txn)) => name.bytes().len() + txn.bytes(),
             _ => 0,
         }
     }
@@ -95,7 +98,7 @@ impl Command {
     fn overhead_bytes(&self) -> usize {
         match self {
             Self::Txn(txn::Command::Finish(steps)) => STEP_BYTES * (1 + steps.len()),
-            Self::Txn(_) => 192,
+            Self::Txn(_) | Self::Keyspace(..) => 192,
             Self::WithSteps(command, steps) => command.overhead_bytes() + STEP_BYTES * steps.len(),
             _ => 64,
         }
@@ -109,6 +112,7 @@ impl Command {
                 | Self::Lock(lock::Command::Acquire(_))
                 | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_))
                 | Self::Moment(moment::Command::Mark { .. })
+                | Self::Keyspace(..)
         )
     }
 }
@@ -128,6 +132,7 @@ const MOMENT: u8 = 8;
 const RESTORE: u8 = 9;
 const CHECK: u8 = 10;
 const WITH_STEPS: u8 = 11;
+const KEYSPACE: u8 = 12;
 
 impl Entry {
     /// Encodes the entry in the version of its rules.
@@ -200,6 +205,10 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.u8(CHECK);
             check::codec::write_command(writer, command);
         }
+        Command::Keyspace(name, command) => {
+            writer.u8(KEYSPACE);
+            keyspace::codec::write_command(writer, name, command);
+        }
         Command::ExtendLeases => writer.u8(EXTEND_LEASES),
         Command::Expire => writer.u8(EXPIRE),
         Command::Configure(configure) => {
@@ -227,6 +236,7 @@ fn read_command(reader: &mut Reader, kind: u8) -> Result<Command> {
         MOMENT => Command::Moment(moment::codec::read_command(reader)?),
         RESTORE => Command::Restore(restore::codec::read_command(reader)?),
         CHECK => Command::Check(check::codec::read_command(reader)?),
+        KEYSPACE => Command::Keyspace(keyspace::codec::read_name(reader)?, keyspace::codec::read_command(reader)?),
         CONFIGURE => Command::Configure(Configure::read(reader)?),
         id => return Err(reader.unknown(id)),
     })

@@ -59,6 +59,7 @@ impl Partition {
         }
         self.expire_outcomes(state)?;
         self.remove_ended_moment(state)?;
+        self.maintain_keyspaces(state)?;
         self.find_next_expiry(state)?;
         Ok(ended)
     }
@@ -133,7 +134,8 @@ impl Partition {
 
     pub(super) fn find_next_expiry(&mut self, state: &dyn State) -> Result<(), Error> {
         let of_moments = self.moments.iter().map(|moment| moment.deadline_ms);
-        self.next_expiry_ms = of_moments.chain(self.outcomes.next_expiry_ms()).min().unwrap_or(u64::MAX);
+        self.next_expiry_ms =
+            of_moments.chain(self.outcomes.next_expiry_ms()).fold(self.next_keyspace_work_ms(), u64::min);
         for kind in EXPIRIES {
             let next = &mut self.next_expiry_ms;
             state.range(self.table, &[kind], Some(&[kind + 1]), &mut |key, _| {

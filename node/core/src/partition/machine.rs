@@ -17,7 +17,7 @@ use crate::partition::record::{
     EXPIRIES, IDEMPOTENCY_EXPIRY, Idempotency, META, Meta, VALUE, VALUE_EXPIRY, Value, expiry_key, idempotency_key,
     split_expiry_key, value_key,
 };
-use crate::partition::{check, lock, moment, restore, txn};
+use crate::partition::{check, keyspace, lock, moment, restore, txn};
 use crate::state::{State, TableId, Visit};
 use crate::{codec, state};
 
@@ -62,6 +62,7 @@ pub enum Applied {
     Moment(moment::Response),
     Restore(restore::Status),
     Check(check::Applied),
+    Keyspace(keyspace::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
     /// The results of a command, and of the finish steps in its entry.
@@ -73,7 +74,7 @@ pub enum Applied {
 pub struct Partition {
     pub(super) table: TableId,
     pub(super) meta: Meta,
-    /// Whether the state lacks changes of `meta`, `holds` or `outcomes`: see [`Self::write_back`].
+    /// Whether the state lacks changes of `meta`, `holds`, `outcomes` or `keyspaces`: see [`Self::write_back`].
     pub(super) has_unwritten: bool,
     /// Rules of the entry that is being applied.
     pub(super) rules: Rules,
@@ -97,6 +98,7 @@ pub struct Partition {
     pub(super) removed_until: Option<(MomentId, Bytes)>,
     pub(super) restore: restore::Progress,
     pub(super) checks: check::Progress,
+    pub(super) keyspaces: keyspace::Directory,
 }
 
 impl Partition {
@@ -123,6 +125,7 @@ impl Partition {
             removed_until: None,
             restore: restore::Progress::default(),
             checks: check::Progress::default(),
+            keyspaces: keyspace::Directory::default(),
         };
         partition.checks = partition.load_checks(state)?;
         partition.moments = partition.load_moments(state)?;
@@ -131,6 +134,7 @@ impl Partition {
         partition.probed_until = partition.last_prepared(state)?;
         (partition.deadlines, _) = partition.load_deadlines(state)?;
         partition.outcomes = partition.load_outcomes(state)?;
+        partition.keyspaces = partition.load_keyspaces(state)?;
         if !is_counted {
             partition.meta.bytes = partition.count_bytes(state)?;
         }
@@ -175,7 +179,10 @@ impl Partition {
         let entry = Entry::decode(entry).map_err(|source| self.damaged(source))?;
         // Other commands are rare, and those of a check read all records.
         let command = entry.command.without_steps();
-        let is_lazy = matches!(command, Command::Write(_) | Command::Lock(_) | Command::Txn(_) | Command::Expire);
+        let is_lazy = matches!(
+            command,
+            Command::Write(_) | Command::Lock(_) | Command::Txn(_) | Command::Keyspace(..) | Command::Expire
+        );
         if !is_lazy {
             self.write_back(state);
         }
@@ -208,6 +215,7 @@ impl Partition {
             Command::Moment(command) => Applied::Moment(self.moment(state, index, command)?),
             Command::Restore(command) => Applied::Restore(self.restore(state, index, command)?),
             Command::Check(command) => Applied::Check(self.apply_check(state, command)?),
+            Command::Keyspace(name, command) => Applied::Keyspace(self.apply_keyspace(state, index, &name, &command)?),
             Command::WithSteps(command, steps) => {
                 let applied = self.run(state, index, *command)?;
                 Applied::WithSteps(Box::new((applied, self.txn(state, index, txn::Command::Finish(steps))?)))
@@ -345,6 +353,7 @@ impl Partition {
         self.check_txns(state)?;
         self.check_outcomes(state)?;
         self.check_moments(state)?;
+        self.check_keyspaces(state)?;
         self.check_tallies(state)?;
         assert_eq!(self.count_bytes(state)?, self.meta.bytes, "bytes are counted");
         assert!(self.next_expiry_ms <= first_expiry, "no expiry is before next_expiry_ms");

@@ -10,7 +10,7 @@
 //!
 //! `command` defines the operations on keys, `lock` the locks and `txn` the transactions. `entry` is the log format and
 //! `record` the stored format. `fencing` rejects writes of former lock holders. `moment` keeps earlier states readable,
-//! `restore` loads a backup, and `check` compares the replicas.
+//! `restore` loads a backup, and `check` compares the replicas. `keyspace` has the data model of etcd.
 //!
 //! # Invariants
 //!
@@ -36,6 +36,7 @@ mod entry;
 mod expiry;
 mod fence;
 mod fencing;
+pub mod keyspace;
 pub mod lock;
 mod machine;
 pub mod moment;

@@ -1,5 +1,5 @@
 //! Records that change with almost every entry, and are therefore written to the state only when it needs them: the
-//! meta record, the records of open transactions, and the newest batch of outcomes. An idle replica also writes them.
+//! meta record, the records of open transactions and of keyspaces, and the newest batch of outcomes. An idle replica also writes them.
 //! Under load, most transactions end before either happens, and their open record is never written.
 //!
 //! # Invariants
@@ -24,7 +24,9 @@ impl Partition {
         }
         let open = self.holds.take_unwritten();
         let open = open.map(|(id, record)| Unwritten { key: txn_key(OPEN_TXN, id), old: None, new: record.encode() });
-        for Unwritten { key, old, new } in open.chain(self.outcomes.take_unwritten()) {
+        for Unwritten { key, old, new } in
+            open.chain(self.outcomes.take_unwritten()).chain(self.keyspaces.take_unwritten())
+        {
             if let Some(tallies) = &mut self.meta.tallies
                 && is_counted(&key, self.checks.uncounted.as_deref())
             {

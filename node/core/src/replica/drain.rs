@@ -43,7 +43,10 @@ impl Replica {
             }
             self.stop_if_damaged(now, state, round);
             self.accept_pending_transfer();
-            self.propose_expiry(now);
+            // While the disk is behind, a backlog continues only with each tick.
+            if !(round.is_disk_behind && self.has_keyspace_backlog()) {
+                self.propose_expiry(now);
+            }
             self.reconfigure(now);
             self.propose_map_change(now, round);
             let resumed = self.resume_requests(now, state, round);
@@ -54,6 +57,7 @@ impl Replica {
             }
         }
         self.respond_to_waiters(now, round);
+        self.send_keyspace_changes(now, state, round);
         self.notify_watched_followers(round);
         self.finish_write(number, write, written, last_ready, round);
         Ok(())
@@ -201,13 +205,17 @@ impl Replica {
             assert_eq!(position.index, self.applied().index + 1, "entries are applied in order");
             let was_restoring = self.is_restoring();
             // The first entry of a new leader is an empty no-op.
-            let (applied, steps) = match entry.data.is_empty() {
+            let (mut applied, steps) = match entry.data.is_empty() {
                 true => (Applied::Nothing, None),
                 false => self.machine.apply(state, position.index, entry.data)?,
             };
             self.node.mut_store().set_applied(position);
             self.record_changes(position, was_restoring, round);
-            match &applied {
+            match &mut applied {
+                Applied::Keyspace(applied) => {
+                    round.pace.record_write();
+                    self.add_pages(applied, state);
+                }
                 Applied::Configure(configure) => self.configure(*configure, round)?,
                 Applied::Map(changed) => {
                     round.map_changed |= changed.is_some();

@@ -7,7 +7,7 @@ use crate::group::Configure;
 use crate::map;
 use crate::map::change;
 use crate::map::change::Changed;
-use crate::partition::{Applied as Done, Outcome, Partition, check, lock, moment, restore, txn};
+use crate::partition::{Applied as Done, Outcome, Partition, check, keyspace, lock, moment, restore, txn};
 use crate::replica::error::Error;
 use crate::state::{MemoryState, State, TableId};
 
@@ -36,6 +36,7 @@ pub enum Applied {
     Moment(moment::Response),
     Restore(restore::Status),
     Check(check::Applied),
+    Keyspace(keyspace::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
 }
@@ -118,11 +119,11 @@ impl Machine {
         }
     }
 
-    /// Returns whether any lock is held.
+    /// Returns whether any lock is held, or any keyspace has a lease.
     pub fn has_leases(&self) -> bool {
         match self {
             Self::Map(_) => false,
-            Self::Partition(partition) => partition.locks() > 0,
+            Self::Partition(partition) => partition.locks() > 0 || partition.has_keyspace_leases(),
         }
     }
 
@@ -130,7 +131,7 @@ impl Machine {
     pub fn bytes(&self) -> u64 {
         match self {
             Self::Map(_) => 0,
-            Self::Partition(partition) => partition.bytes(),
+            Self::Partition(partition) => partition.bytes() + partition.keyspace_bytes(),
         }
     }
 
@@ -156,6 +157,7 @@ fn split(done: Done) -> (Applied, Option<txn::Applied>) {
         Done::Moment(response) => Applied::Moment(response),
         Done::Restore(status) => Applied::Restore(status),
         Done::Check(applied) => Applied::Check(applied),
+        Done::Keyspace(applied) => Applied::Keyspace(applied),
         Done::Restoring => Applied::Restoring,
     };
     (applied, None)

@@ -29,6 +29,7 @@ mod finish_queue;
 mod get;
 mod health;
 mod inspection;
+mod keyspaces;
 mod lease;
 mod lock_waits;
 mod log;
@@ -417,6 +418,7 @@ impl Replica {
             self.reply_to_expired(now, round);
         }
         self.respond_to_waiters(now, round);
+        self.end_keyspace_waits(now, round);
         if !self.sending.is_empty() {
             self.tick_streams(now, round);
         }

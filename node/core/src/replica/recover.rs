@@ -191,6 +191,9 @@ impl Recovering {
         for entry in self.log.unapplied().filter(|entry| !entry.data.is_empty()) {
             machine.apply(state, entry.index, entry.data.clone())?;
         }
+        if let Machine::Partition(partition) = &mut machine {
+            partition.recover_keyspaces(state, position.index)?;
+        }
         machine.write_back(state);
         match (&mut machine, plan) {
             (Machine::Partition(partition), _) => partition.clear_lock_queues(state)?,

@@ -33,6 +33,8 @@ pub struct Round {
     pub(crate) snapshots: bool,
     /// Whether a follower waits for entries that its leader has on the disk.
     pub(crate) has_stored_entries_due: bool,
+    /// Whether the overlay waits for a checkpoint.
+    pub(crate) is_disk_behind: bool,
 }
 
 impl Round {

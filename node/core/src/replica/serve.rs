@@ -9,7 +9,7 @@ use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::group::LogPosition;
 use crate::map::policy::POLICY_LEVEL;
-use crate::partition::{Command, Entry, Outcome, Page, Rules, check, lock, moment, txn};
+use crate::partition::{Command, Entry, Outcome, Page, Rules, check, keyspace, lock, moment, txn};
 use crate::replica::blocked::{Admission, admission_of};
 use crate::replica::error::Error;
 use crate::replica::finish_queue::{Waiting, may_wait};
@@ -64,6 +64,12 @@ impl Replica {
         let consistency = request.operation.consistency();
         if consistency == Some(Consistency::Stale) && self.lacks_records() {
             round.replies.push((id, Reply::Refused(Refusal::NoReplica)));
+            return Ok(());
+        }
+        if let Operation::Keyspace(keyspace::Request::Changes(name, query)) = &request.operation
+            && query.waits
+            && self.wait_for_keyspace(now, (id, request.deadline), (name, query), round)
+        {
             return Ok(());
         }
         if consistency == Some(Consistency::Stale) {
@@ -141,6 +147,7 @@ impl Replica {
             | (Machine::Map(_), Operation::ChangeMap(_)) => true,
             (Machine::Partition(_), Operation::Moment(_) | Operation::Restore(_)) => true,
             (Machine::Partition(_), Operation::Check(_)) => self.format_level >= check::CHECK_LEVEL,
+            (Machine::Partition(_), Operation::Keyspace(_)) => self.format_level >= keyspace::KEYSPACE_LEVEL,
             (_, Operation::ReplacePolicy(_)) => self.map().is_some_and(|map| map.level >= POLICY_LEVEL),
             _ => operation.consistency().is_some(),
         };
@@ -262,6 +269,9 @@ impl Replica {
             }
             (Operation::Check(check::Request::Start), _) => {
                 self.propose_command(now, id, request.deadline, Command::Check(check::Command::Request), round);
+            }
+            (Operation::Keyspace(keyspace::Request::Write(name, command)), _) => {
+                self.write_keyspace(now, (id, request.deadline), name, command, round);
             }
             (Operation::ChangeMap(intent), _) => self.take_command(id, request.deadline, intent, round),
             (Operation::ReplacePolicy(replace), _) => self.propose_policy(now, id, request.deadline, replace, round),
@@ -536,6 +546,9 @@ impl Replica {
                 (ProposalOutcome::Committed, Applied::Check(check::Applied::Requested(status))) => {
                     Reply::Check(status.clone())
                 }
+                (ProposalOutcome::Committed, Applied::Keyspace(applied)) => {
+                    self.keyspace_reply(applied.response.clone())
+                }
                 (ProposalOutcome::Committed, Applied::Restoring) => Reply::Refused(Refusal::Restoring),
                 (ProposalOutcome::Committed, Applied::Map(None)) => not_leader.clone(),
                 _ => reply_for(fate, not_leader.clone()),
@@ -689,6 +702,9 @@ impl Replica {
             }
             (Machine::Partition(partition), Operation::Moment(moment::Request::Read(read))) => {
                 self.read_moment(now, (partition, state), read, pace)?
+            }
+            (Machine::Partition(partition), Operation::Keyspace(request)) => {
+                self.read_keyspace(now, (partition, state), request)?
             }
             (Machine::Partition(partition), Operation::ReadRestore) => Reply::Restore(partition.restore_status()),
             (Machine::Partition(partition), Operation::Check(_)) => Reply::Check(partition.check_status()),

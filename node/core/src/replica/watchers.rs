@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use annulus_types::id::{MemberId, RequestId};
 
 use crate::changes::{ChangesQuery, History};
+use crate::partition::keyspace;
 use crate::time::Instant;
 
 /// The history of a replica, and the members that wait for its changes.
@@ -12,6 +13,7 @@ use crate::time::Instant;
 pub struct Watchers {
     pub history: History,
     pub waiting: Vec<Waiter>,
+    pub of_keyspaces: Vec<KeyspaceWaiter>,
     pub watched_until: Instant,
     /// On a leader: the watched followers, with the commit index that each knows.
     pub followers: BTreeMap<MemberId, u64>,
@@ -28,12 +30,22 @@ pub struct Waiter {
     pub query: ChangesQuery,
 }
 
+/// A request that waits for the next revision of a keyspace.
+#[derive(Debug)]
+pub struct KeyspaceWaiter {
+    pub request: RequestId,
+    pub deadline: Instant,
+    pub name: keyspace::Name,
+    pub query: keyspace::ChangesQuery,
+}
+
 impl Watchers {
     /// Creates the state for a replica that has applied the log up to `index`.
     pub fn new(index: u64) -> Self {
         Self {
             history: History::new(index),
             waiting: Vec::new(),
+            of_keyspaces: Vec::new(),
             watched_until: Instant::default(),
             followers: BTreeMap::new(),
             leader_applied: Default::default(),

@@ -78,7 +78,7 @@ impl Replica {
             return round.replies.push((request, Reply::Refused(Refusal::NoReplica)));
         }
         if query.waiter.is_some() {
-            self.watchers.watched_until = self.watchers.watched_until.max(deadline + WATCHED_FOR);
+            self.watch_until(deadline);
         }
         let mut waiter = Waiter { request, deadline, query };
         if self.respond_to_waiter(now, &mut waiter, false, round) {
@@ -93,6 +93,11 @@ impl Replica {
         }
     }
 
+    /// Counts this replica as watched, for a request with this deadline.
+    pub(super) fn watch_until(&mut self, deadline: Instant) {
+        self.watchers.watched_until = self.watchers.watched_until.max(deadline + WATCHED_FOR);
+    }
+
     /// Responds to the waiting requests that have a change, or must not wait longer.
     pub(super) fn respond_to_waiters(&mut self, now: Instant, round: &mut Round) {
         let mut waiting = std::mem::take(&mut self.watchers.waiting);
@@ -103,6 +108,8 @@ impl Replica {
     /// Ends all waits, because this replica is removed. The members get the position that they have reached. The histories of
     /// newer replicas may begin after the position in their request.
     pub(super) fn release_waiters(&mut self, round: &mut Round) {
+        let of_keyspaces = self.watchers.of_keyspaces.drain(..);
+        round.replies.extend(of_keyspaces.map(|waiter| (waiter.request, Reply::Refused(Refusal::NoReplica))));
         for Waiter { request, query, .. } in self.watchers.waiting.drain(..) {
             let batch = Batch { changes: Vec::new(), reached: query.after };
             round.replies.push((request, Reply::Watch(Response::Changes { batch, is_current: false })));
@@ -161,7 +168,7 @@ impl Replica {
     }
 
     /// Whether this replica has a leader, and applies what the leader has applied within an election timeout.
-    fn is_current(&self, now: Instant) -> bool {
+    pub(super) fn is_current(&self, now: Instant) -> bool {
         let (index, since) = self.watchers.leader_applied;
         self.leader().is_some() && (self.applied().index >= index || now.since(since) < self.settings.election_timeout)
     }

@@ -19,11 +19,12 @@ use crate::partition::codec::{
     write_item, write_merged_page, write_outcome, write_page, write_scan, write_scan_many, write_timed_item,
     write_txn_query, write_txn_report, write_write,
 };
+use crate::partition::keyspace::codec as keyspace;
 use crate::partition::lock::codec as lock;
 use crate::partition::moment::codec as moment;
 use crate::partition::restore::codec as restore;
 use crate::partition::txn::codec as txn;
-use crate::partition::{Consistency, Many, Outcome, Page, Scan};
+use crate::partition::{Consistency, Many, Outcome, Page, Scan, Write};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 
 const OP_WRITE: u8 = 1;
@@ -57,6 +58,8 @@ const OP_READ_CHECK: u8 = 23;
 const OP_START_CHECK: u8 = 24;
 /// Only from format level 9.
 const OP_SCAN_MANY: u8 = 25;
+/// Only from format level 12.
+const OP_KEYSPACE: u8 = 26;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -71,16 +74,7 @@ fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
 /// Writes the operation of a forwarded request.
 pub fn write_operation(writer: &mut Writer, operation: &Operation) {
     match operation {
-        Operation::Write(write) => match &write.fence {
-            None => {
-                writer.u8(OP_WRITE);
-                write_write(writer, write);
-            }
-            Some(fence) => {
-                writer.u8(OP_FENCED_WRITE);
-                write_fenced(writer, write, fence);
-            }
-        },
+        Operation::Write(write) => write_key_write(writer, write),
         Operation::Lock(command) => {
             writer.u8(OP_LOCK);
             lock::write_command(writer, command);
@@ -124,6 +118,10 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
             write_consistency(writer, *consistency);
         }
         Operation::ScanMany { partitions, scan, consistency } => write_many(writer, partitions, scan, *consistency),
+        Operation::Keyspace(request) => {
+            writer.u8(OP_KEYSPACE);
+            keyspace::write_request(writer, request);
+        }
         Operation::Watch(request) => {
             writer.u8(OP_WATCH);
             changes::write_request(writer, request);
@@ -137,6 +135,19 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
         Operation::Check(check::Request::Read) => writer.u8(OP_READ_CHECK),
         Operation::Check(check::Request::Start) => writer.u8(OP_START_CHECK),
         Operation::Moment(_) | Operation::Restore(_) | Operation::ReadRestore => write_of_backup(writer, operation),
+    }
+}
+
+fn write_key_write(writer: &mut Writer, write: &Write) {
+    match &write.fence {
+        None => {
+            writer.u8(OP_WRITE);
+            write_write(writer, write);
+        }
+        Some(fence) => {
+            writer.u8(OP_FENCED_WRITE);
+            write_fenced(writer, write, fence);
+        }
     }
 }
 
@@ -220,6 +231,7 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
             Operation::ReadPolicy { known: policy::Stamp { version: reader.u64()?, checksum: reader.u32()? } }
         }
         OP_REPLACE_POLICY => Operation::ReplacePolicy(policy::Replace::read(reader)?),
+        OP_KEYSPACE => Operation::Keyspace(keyspace::read_request(reader)?),
         OP_READ_PLAN => Operation::ReadPlan,
         OP_MOMENT => Operation::Moment(moment::read_request(reader)?),
         OP_RESTORE => Operation::Restore(restore::read_command(reader)?),
@@ -274,6 +286,8 @@ const REPLY_RESTORE: u8 = 28;
 const REPLY_CHECK: u8 = 29;
 /// Only from format level 9.
 const REPLY_SCAN_MANY: u8 = 30;
+/// Only from format level 12.
+const REPLY_KEYSPACE: u8 = 31;
 
 /// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -321,6 +335,10 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
             writer.u8(REPLY_CHECK);
             check::codec::write_status(writer, status);
         }
+        Reply::Keyspace(response) => {
+            writer.u8(REPLY_KEYSPACE);
+            keyspace::write_response(writer, response);
+        }
         Reply::Watch(response) => {
             writer.u8(REPLY_WATCH);
             changes::write_response(writer, response);
@@ -331,19 +349,21 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
         | Reply::History(_)
         | Reply::PastMap(_)
         | Reply::Policy(_)
-        | Reply::PolicyReplaced(_) => {
-            write_map_reply(writer, reply);
-        }
+        | Reply::PolicyReplaced(_) => write_map_reply(writer, reply),
         Reply::Refused(refusal) => {
             writer.u8(REPLY_REFUSED);
             write_refusal(writer, *refusal);
         }
-        Reply::OutcomeUnknown(UnknownCause::Unreported) => writer.u8(REPLY_UNKNOWN),
-        Reply::OutcomeUnknown(cause) => {
-            writer.u8(REPLY_UNKNOWN_CAUSE);
-            write_cause(writer, *cause);
-        }
+        Reply::OutcomeUnknown(cause) => write_unknown(writer, *cause),
     }
+}
+
+fn write_unknown(writer: &mut Writer, cause: UnknownCause) {
+    if cause == UnknownCause::Unreported {
+        return writer.u8(REPLY_UNKNOWN);
+    }
+    writer.u8(REPLY_UNKNOWN_CAUSE);
+    write_cause(writer, cause);
 }
 
 fn write_key_reply(writer: &mut Writer, reply: &Reply) {
@@ -433,6 +453,7 @@ pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
             index: (id == REPLY_LOCKS_WITH_INDEX).then(|| reader.u64()).transpose()?,
         },
         REPLY_WATCH => Reply::Watch(changes::read_response(reader)?),
+        REPLY_KEYSPACE => Reply::Keyspace(keyspace::read_response(reader)?),
         REPLY_MOMENT => Reply::Moment(moment::read_response(reader)?),
         REPLY_RESTORE => Reply::Restore(restore::read_status(reader)?),
         REPLY_SCAN_MANY => Reply::ScanMany(read_merged_page(reader)?),

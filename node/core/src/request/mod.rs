@@ -15,7 +15,9 @@ use crate::map::command::Intent;
 use crate::map::history::Event;
 use crate::map::plan::Plan;
 use crate::map::policy;
-use crate::partition::{Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, lock, moment, restore, txn};
+use crate::partition::{
+    Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, keyspace, lock, moment, restore, txn,
+};
 use crate::time::Instant;
 
 /// Maximum number of open transactions that one partition lists.
@@ -87,6 +89,8 @@ pub enum Operation {
     ReadRestore,
     /// Start a check of a partition, or read its state. Requires format level 8.
     Check(check::Request),
+    /// Read or change a keyspace. Requires format level 12.
+    Keyspace(keyspace::Request),
 }
 
 impl Operation {
@@ -105,6 +109,7 @@ impl Operation {
             | Self::ReadMap { consistency } => Some(*consistency),
             Self::ReadPlan | Self::ReadHistory { .. } | Self::ReadPolicy { .. } => Some(Consistency::Linearizable),
             Self::Watch(request) => Some(request.consistency()),
+            Self::Keyspace(request) => request.consistency(),
             Self::Moment(moment::Request::Read(_)) | Self::ReadRestore => Some(Consistency::Linearizable),
             Self::Check(check::Request::Read) => Some(Consistency::Linearizable),
             Self::Moment(_) | Self::Restore(_) | Self::Check(_) => None,
@@ -124,12 +129,18 @@ impl Operation {
                 matches!(write.change, Change::Put { .. } | Change::Update { .. }).then(|| write.size())
             }
             Self::Lock(lock::Command::Acquire(_)) => Some(0),
+            Self::Keyspace(keyspace::Request::Write(_, command)) => command.added_bytes(),
             Self::Restore(restore::Command::Load { records, .. }) => Some(records.iter().map(Record::bytes).sum()),
             Self::Txn(
                 txn::Command::Alone(txn::Alone { part, .. }) | txn::Command::Prepare(txn::Prepare { part, .. }),
             ) => part.puts().then(|| part.bytes()),
             _ => None,
         }
+    }
+
+    /// Returns whether the operation reads at most one key. Usually it needs no round.
+    pub fn is_get(&self) -> bool {
+        matches!(self, Self::Get { .. }) || matches!(self, Self::Keyspace(request) if request.is_get())
     }
 
     /// Returns whether the operation can wait in the queue of a lock.
@@ -144,6 +155,7 @@ impl Operation {
             // Attempt ids are unique, and a retry returns the recorded outcome.
             Self::Txn(_) => true,
             Self::Moment(_) | Self::Restore(_) | Self::Check(_) => true,
+            Self::Keyspace(keyspace::Request::Write(_, command)) => command.is_repeatable(),
             _ => !self.is_write(),
         }
     }
@@ -195,6 +207,7 @@ pub enum Reply {
     Moment(moment::Response),
     Restore(restore::Status),
     Check(check::Status),
+    Keyspace(keyspace::Response),
     /// Nothing was done.
     Refused(Refusal),
     /// The write may or may not happen.

@@ -7,7 +7,7 @@ use annulus_types::key::Consistency;
 
 use crate::bugs::{Bug, planted};
 use crate::map::Map;
-use crate::partition::{Outcome, lock, txn};
+use crate::partition::{Outcome, keyspace, lock, txn};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 use crate::routing::leaders::{View, learn, learn_from_hint};
 use crate::time::Instant;
@@ -76,7 +76,8 @@ impl Route {
         now: impl FnOnce() -> Instant,
     ) -> Next {
         let group = self.group;
-        let is_blocked = matches!(reply, Reply::Write(Outcome::Blocked) | Reply::Lock(lock::Outcome::Pinned));
+        let is_blocked = matches!(reply, Reply::Write(Outcome::Blocked) | Reply::Lock(lock::Outcome::Pinned))
+            || matches!(reply, Reply::Keyspace(keyspace::Response { result: Err(keyspace::Failure::Blocked), .. }));
         let knows_leader = match reply {
             Reply::Refused(_) if view.is_given_up() => return Next::Reply(self.reject(Refusal::NoReplica)),
             Reply::Refused(Refusal::NotLeader { leader }) => learn_from_hint(view, group, target, leader),

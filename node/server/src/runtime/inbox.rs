@@ -11,6 +11,7 @@ use std::thread::{self, Thread};
 use annulus_core::changes;
 use annulus_core::lane::Operation;
 use annulus_core::message::{Body, PeerMessage};
+use annulus_core::partition::keyspace;
 use annulus_core::partition::txn::{Action, Command, Part};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
@@ -143,6 +144,7 @@ fn weight(input: &LaneInput) -> usize {
             ..
         } => SCAN,
         LaneInput::Request { operation: Operation::Watch(request), .. } => weight_of_watch(request),
+        LaneInput::Request { operation: Operation::Keyspace(request), .. } => weight_of_keyspace(request),
         LaneInput::Request { .. }
         | LaneInput::Inspected(_)
         | LaneInput::Close(_)
@@ -160,6 +162,20 @@ fn weight_of_watch(request: &changes::Request) -> usize {
         changes::Request::Current(query) if !query.filter.selectors().is_empty() => HEAVY,
         changes::Request::Changes(query) if query.waiter.is_none() => 8 * REQUEST,
         _ => 1,
+    }
+}
+
+fn weight_of_keyspace(request: &keyspace::Request) -> usize {
+    use keyspace::{Command, Read, Request};
+    match request {
+        Request::Write(_, Command::Txn(txn)) | Request::Read(_, Read::Txn(txn), _) => {
+            txn.single_keys().map_or(SCAN / 4, |keys| REQUEST / 2 * (keys + 1)) + txn.bytes() / BYTES_PER_WEIGHT
+        }
+        Request::Write(_, Command::KeepAlive(leases)) => REQUEST + leases.len(),
+        Request::Write(_, Command::Grant { .. }) | Request::Read(_, Read::Status | Read::Await(_), _) => REQUEST,
+        Request::Changes(_, query) if query.waits => REQUEST,
+        Request::Changes(..) | Request::Read(_, Read::Page(..) | Read::Values(..), _) => SCAN,
+        _ => HEAVY,
     }
 }
 

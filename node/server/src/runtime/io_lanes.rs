@@ -60,7 +60,7 @@ impl IoLanes {
 
     /// Returns the reply to a get that needs no round, unless another thread has locked the lane.
     pub fn get(&self, lane: usize, group: GroupId, operation: &Operation) -> Option<Reply> {
-        let handle = matches!(operation, Operation::Get { .. }).then(|| &self.inner.lanes[lane])?;
+        let handle = operation.is_get().then(|| &self.inner.lanes[lane])?;
         let reply = handle.get(group, operation);
         if handle.has_work() {
             self.schedule(lane);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use annulus_core::lane::{Refusal, Reply};
+use annulus_core::partition::keyspace::{self, Failure};
 use bytes::Bytes;
 
 use super::messages::LaneInput;
@@ -40,6 +41,9 @@ impl Queued {
 
     /// Counts the large value of a read, or rejects the read if there is no room.
     pub(super) fn add_reply(&self, reply: &mut Reply) {
+        if let Reply::Keyspace(response) = reply {
+            return self.add_response(response);
+        }
         let Reply::Get(Some(item)) = reply else { return };
         if item.value.len() < LARGE_BYTES {
             return;
@@ -50,6 +54,23 @@ impl Queued {
         } else {
             *reply = Reply::Refused(Refusal::Busy);
         }
+    }
+
+    /// Counts the values of a large read of a keyspace. If there is no room, the router retries it. The response to a write is never large.
+    fn add_response(&self, response: &mut keyspace::Response) {
+        let mut bytes = 0;
+        response.visit_values(|value| bytes += value.len());
+        if bytes < LARGE_BYTES {
+            return;
+        }
+        if !self.values.add(bytes) {
+            response.result = Err(Failure::Blocked);
+            return;
+        }
+        response.visit_values(|value| {
+            *value =
+                Bytes::from_owner(CountedValue { value: std::mem::take(value), counter: Arc::clone(&self.values) });
+        });
     }
 
     /// Counts an input, and returns `false` for a write without room. Removes appends without room, which their leaders send again.

@@ -24,7 +24,8 @@ impl Partition {
     /// Returns the state of the checks for a client.
     pub fn check_status(&self) -> Status {
         let Progress { is_requested, is_running, complete_ms, ref last, .. } = self.checks;
-        Status { is_pending: is_requested || is_running, complete_ms, last: last.clone(), bytes: self.meta.bytes }
+        let bytes = self.meta.bytes + self.keyspace_bytes();
+        Status { is_pending: is_requested || is_running, complete_ms, last: last.clone(), bytes }
     }
 
     /// Runs `change` on a state that keeps the tallies up to date.

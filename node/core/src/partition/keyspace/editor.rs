@@ -1,0 +1,81 @@
+//! Changes one key of a keyspace, and keeps its indexes and counters up to date.
+
+use annulus_types::tally::Tally;
+use bytes::Bytes;
+
+use crate::partition::keyspace::model::{Head, LeaseId, Position};
+use crate::partition::keyspace::read::{Budget, Records};
+use crate::partition::keyspace::record::{
+    Change, Current, attached_key, change_key, encode_head, has_shortcut, head_key, shortcut_key, size_of_change,
+    tally_of,
+};
+use crate::partition::keyspace::summary::{Keyspace, Unfinished};
+use crate::partition::machine::Error;
+use crate::state::{State, TableId};
+
+/// A keyspace while an entry is applied.
+pub(super) struct Editor<'a> {
+    pub(super) state: &'a mut dyn State,
+    pub(super) table: TableId,
+    pub(super) keyspace: &'a mut Keyspace,
+    pub(super) budget: &'a mut Budget,
+    pub(super) clock_ms: u64,
+}
+
+/// Returns the work of writing or removing a record of this size. An entry has room for about 1,000 small ones, or 4 MiB.
+pub(super) fn work_of_write(bytes: usize) -> usize {
+    64 + bytes / 64
+}
+
+impl Editor<'_> {
+    pub(super) fn records(&self) -> Records<'_> {
+        Records { state: self.state, table: self.table, id: self.keyspace.id }
+    }
+
+    pub(super) fn records_and_budget(&mut self) -> (Records<'_>, &mut Budget) {
+        (Records { state: self.state, table: self.table, id: self.keyspace.id }, self.budget)
+    }
+
+    /// Starts the next revision, for the revocation of a lease, or with 0 for a transaction.
+    pub(super) fn begin(&self, lease: LeaseId) -> Unfinished {
+        let next = Position::after(self.keyspace.revision);
+        Unfinished { next, from: Bytes::new(), lease, tally_before: self.keyspace.tally }
+    }
+
+    /// Deletes keys that exist. `next` is the position of the first change.
+    pub(super) fn delete_keys(&mut self, keys: &[Bytes], next: &mut Position) -> Result<(), Error> {
+        for key in keys {
+            let current = self.records().current(key)?;
+            self.change(key, current, Head { position: *next, ..Head::default() }, &[]);
+            next.number += 1;
+        }
+        Ok(())
+    }
+
+    /// Replaces the current head of a key. No other change may have the position of `head`.
+    pub(super) fn change(&mut self, key: &[u8], current: Current, head: Head, value: &[u8]) {
+        let Self { state, table, keyspace, .. } = self;
+        let (table, id, previous) = (*table, keyspace.id, current.head);
+        if previous.exists() {
+            keyspace.tally -= Tally::new(1, current.hash);
+            keyspace.bytes -= size_of_change(key, &previous);
+            keyspace.history_bytes += size_of_change(key, &previous);
+        }
+        let tally = if head.exists() { tally_of(key, &head, value) } else { Tally::default() };
+        keyspace.tally += tally;
+        let counter = if head.exists() { &mut keyspace.bytes } else { &mut keyspace.history_bytes };
+        *counter += size_of_change(key, &head);
+
+        state.put(table, head_key(id, key), Current { head, hash: tally.hash }.encode());
+        state.insert(table, change_key(id, head.position), Change { head, previous, key, value }.encode());
+        if has_shortcut(&head) {
+            state.insert(table, shortcut_key(id, key, head.position), encode_head(&previous));
+        }
+        if previous.lease != head.lease && previous.lease != 0 {
+            state.delete(table, attached_key(id, previous.lease, key));
+        }
+        if previous.lease != head.lease && head.lease != 0 {
+            state.insert(table, attached_key(id, head.lease, key), Bytes::new());
+        }
+    }
+}
