@@ -25,6 +25,12 @@ async fn every_compared_operation_succeeds_on_annulus() {
 }
 
 #[tokio::test]
+async fn every_compared_operation_succeeds_on_a_keyspace() {
+    let _turn = Turn::shared().await;
+    check_every_operation(Store::start_keyspace(Path::new(annulus().get_program())).await.unwrap()).await;
+}
+
+#[tokio::test]
 async fn every_compared_operation_succeeds_on_etcd() {
     let _turn = Turn::shared().await;
     match Store::start_etcd().await {

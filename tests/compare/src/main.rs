@@ -24,6 +24,9 @@ struct Arguments {
     /// Also measure this `annulus` binary, in the same rounds
     #[arg(long, value_name = "ANNULUS")]
     older: Option<PathBuf>,
+    /// Also measure a keyspace of Annulus, with the same clients as etcd
+    #[arg(long)]
+    keyspace: bool,
     /// Operations to measure, separated by commas
     #[arg(long, value_name = "OPERATION,…", value_enum, value_delimiter = ',', default_values_t = Operation::ALL)]
     operations: Vec<Operation>,
@@ -86,6 +89,9 @@ async fn compare(arguments: &Arguments) -> Result<()> {
         duration: Duration::from_secs(arguments.seconds),
     };
     let mut stores = vec![Store::start_etcd().await?, Store::start_annulus("Annulus", &arguments.annulus).await?];
+    if arguments.keyspace {
+        stores.push(Store::start_keyspace(&arguments.annulus).await?);
+    }
     if let Some(older) = &arguments.older {
         stores.push(Store::start_annulus("older Annulus", older).await?);
     }

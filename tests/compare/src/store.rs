@@ -87,6 +87,11 @@ impl Store {
         Ok(store)
     }
 
+    /// Starts `annulus dev` like [`Self::start_annulus`]. The clients use its etcd API.
+    pub async fn start_keyspace(binary: &Path) -> Result<Self, Error> {
+        Ok(Self { system: System::Etcd, ..Self::start_annulus("keyspace", binary).await? })
+    }
+
     fn new(name: &str, version: String, system: System, first_port: u16) -> Result<Self, Error> {
         Ok(Self {
             name: name.to_owned(),
