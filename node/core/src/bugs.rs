@@ -3,6 +3,8 @@
 //! They are compiled only with the feature `known-bugs`, which releases do not use. Without it, [`planted`] is a
 //! constant `false`. To add a bug, add a [`Bug`] variant, a row in [`ALL`], a call to [`planted`] in the affected code,
 //! and a test in `tests/simulator/tests/simulator/planted_bugs.rs` that names the profile that detects it.
+//!
+//! The same feature lets tests replace [`tunable`] limits, so that a short run with few keys reaches them.
 
 #[cfg(feature = "known-bugs")]
 mod planting {
@@ -11,6 +13,20 @@ mod planting {
 
     thread_local! {
         static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+        static HAS_SMALL_LIMITS: Cell<bool> = const { Cell::new(false) };
+    }
+
+    /// Runs `work` with small limits on the current thread. Entries depend on them, so all replicas must run in `work`.
+    pub fn with_small_limits<T>(work: impl FnOnce() -> T) -> T {
+        let before = HAS_SMALL_LIMITS.replace(true);
+        let result = work();
+        HAS_SMALL_LIMITS.set(before);
+        result
+    }
+
+    /// Returns `real`, or inside [`with_small_limits`] `small`.
+    pub fn tunable<T>(real: T, small: T) -> T {
+        if HAS_SMALL_LIMITS.get() { small } else { real }
     }
 
     /// Enables `bug` on the current thread. `None` disables it.
@@ -25,7 +41,7 @@ mod planting {
 }
 
 #[cfg(feature = "known-bugs")]
-pub use planting::{plant, planted};
+pub use planting::{plant, planted, tunable, with_small_limits};
 
 /// A bug that tests can enable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,4 +222,16 @@ pub const ALL: [(&str, Bug); 55] = [
 #[inline]
 pub fn planted(_: Bug) -> bool {
     false
+}
+
+/// Returns `real`, because the feature `known-bugs` is off.
+#[cfg(not(feature = "known-bugs"))]
+pub fn tunable<T>(real: T, _small: T) -> T {
+    real
+}
+
+/// Runs `work` with the real limits, because the feature `known-bugs` is off.
+#[cfg(not(feature = "known-bugs"))]
+pub fn with_small_limits<T>(work: impl FnOnce() -> T) -> T {
+    work()
 }

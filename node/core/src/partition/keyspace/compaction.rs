@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{Bug, planted, tunable};
 use crate::partition::keyspace::editor::{Editor, work_of_write};
 use crate::partition::keyspace::model::{Head, Position};
 use crate::partition::keyspace::record::{
@@ -96,7 +96,7 @@ impl Keyspace {
         self.compacted = revision;
         self.samples.retain(|sample| sample.revision > revision);
         if self.floor < revision && self.next_floor.is_none() {
-            self.next_floor = Some(Sample { revision, clock_ms: clock_ms.saturating_add(GRACE_MS) });
+            self.next_floor = Some(Sample { revision, clock_ms: clock_ms.saturating_add(tunable(GRACE_MS, 1500)) });
         }
     }
 

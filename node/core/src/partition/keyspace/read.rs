@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::bugs::tunable;
 use crate::codec;
 use crate::partition::keyspace::model::{End, Event, Head, Item, KeyRange, LeaseId, Position};
 use crate::partition::keyspace::record::{
@@ -45,11 +46,11 @@ pub(super) struct Records<'a> {
 
 impl Budget {
     pub(super) fn of_read() -> Self {
-        Self(16_384)
+        Self(tunable(16_384, 96))
     }
 
     pub(super) fn of_entry() -> Self {
-        Self(65_536)
+        Self(tunable(65_536, 500))
     }
 
     pub(super) fn is_spent(&self) -> bool {
