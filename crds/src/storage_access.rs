@@ -152,15 +152,20 @@ impl StorageAccessSpec {
     ///
     /// Returns the first validation error, with the name of its field.
     pub fn rule(&self, namespace: &str) -> Result<annulus_access::Rule, annulus_access::Invalid> {
-        let subjects = self.subjects.iter().cloned().map(|subject| annulus_access::Subject {
-            namespace: subject.namespace.or_else(|| subject.service_account.as_ref().map(|_| namespace.to_owned())),
-            service_account: subject.service_account,
-            user: subject.user,
-        });
+        let subjects = self.subjects.iter().map(|subject| subject.resolve(namespace));
         let rule =
             annulus_access::Rule { subjects: subjects.collect(), allow: self.allow.iter().map(Into::into).collect() };
         rule.validate().map_err(|reason| annulus_access::Invalid(format!("spec: {reason}")))?;
         Ok(rule)
+    }
+}
+
+impl Subject {
+    /// Converts a subject of a resource in `namespace`.
+    pub fn resolve(&self, namespace: &str) -> annulus_access::Subject {
+        let Self { service_account, namespace: own, user } = self.clone();
+        let namespace = own.or_else(|| service_account.as_ref().map(|_| namespace.to_owned()));
+        annulus_access::Subject { user, service_account, namespace }
     }
 }
 

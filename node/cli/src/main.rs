@@ -17,6 +17,7 @@ mod history;
 mod import;
 mod interrupt;
 mod key_output;
+mod keyspaces;
 mod kube;
 #[cfg(any(test, not(feature = "kube")))]
 mod kube_disabled;
@@ -74,6 +75,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Txn(txn) => block_on(txn::run(*txn)),
         Command::Txns(txns) => block_on(txn::list(txns)),
         Command::Tied(tied) => lock::tied(tied),
+        Command::Keyspaces(keyspaces) => block_on(keyspaces::run(&keyspaces)),
         Command::Ring(ring) => block_on(ring::run(ring)),
         Command::Members(members) => block_on(members::run(members)),
         Command::Plan(plan) => block_on(plan::run(plan)),

@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 use std::str::FromStr;
@@ -207,6 +207,16 @@ fn key_ttl(text: &str, other: &str) -> Result<Duration, String> {
         Ok(ttl) => Ok(ttl),
         Err(error) => Err(format!("{error}, or {other}")),
     }
+}
+
+/// Reads the line that the user types to confirm a command.
+pub(crate) fn confirmation() -> Result<String, Failure> {
+    /// Enough for the names of all members.
+    const MAX_ANSWER_BYTES: u64 = 1 << 20;
+    let mut answer = String::new();
+    let read = io::stdin().lock().take(MAX_ANSWER_BYTES).read_line(&mut answer);
+    read.map_err(|error| Failure::system("the confirmation could not be read", &error))?;
+    Ok(answer)
 }
 
 /// Reads a version.

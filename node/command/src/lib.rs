@@ -22,6 +22,7 @@ pub mod credentials;
 pub mod exit;
 pub mod input;
 pub mod integrity;
+pub mod keyspaces;
 pub mod live;
 pub mod membership;
 pub mod output;

@@ -1,7 +1,7 @@
 //! The dialogue of `annulus members recover` and `kubectl annulus recover`.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use annulus_client::recovery::{Confirmation, Loss, Member, Partition, PartitionCopy, Preview, Recovered};
@@ -10,13 +10,12 @@ use indicatif::BinaryBytes;
 use serde_json::json;
 
 use crate::exit::Failure;
+use crate::input;
 use crate::output::{self, Format};
 use crate::plan::replicas_text;
 
 /// Longer than all steps of a recovery may take.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Enough for the names of all members.
-const MAX_ANSWER_BYTES: u64 = 1 << 20;
 /// The confirmation if no member is lost.
 const NO_MEMBERS: &str = "none";
 
@@ -90,10 +89,7 @@ fn prompt(expected: &str) -> Result<String, Failure> {
         )));
     }
     eprintln!("\nTo recover the store, type the names of the lost members ({expected}):");
-    let mut answer = String::new();
-    let read = io::stdin().lock().take(MAX_ANSWER_BYTES).read_line(&mut answer);
-    read.map_err(|error| Failure::system("the confirmation could not be read", &error))?;
-    Ok(answer)
+    input::confirmation()
 }
 
 fn describe(preview: &Preview, consequence: &str) -> Vec<String> {

@@ -41,7 +41,7 @@ use annulus_client::node::Status;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::plan::replicas_text;
-use annulus_security::access::documents::Rules;
+use annulus_security::rules::Rules;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use file::{Change, FileWatcher};
@@ -426,7 +426,7 @@ impl Dev<'_> {
             Some(tls) => tls.examples(&first),
             None => format!(
                 "  curl -X PUT http://{first}/v1/kv/greeting --data-binary hello\n  curl http://{last}/v1/kv/greeting\n  \
-                 annulus ring{endpoint}\n"
+                 etcdctl --endpoints {first} put greeting hello\n  annulus ring{endpoint}\n"
             ),
         };
         text.push_str(&format!("\nTry it:\n{examples}\nPress Ctrl-C to stop. The data is kept.\n"));

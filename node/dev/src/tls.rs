@@ -7,16 +7,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use annulus_access::{Can, ClientTls, Clients, Grant, MIN_TOKEN_BYTES, MemberTlsStep, Policy, Rule, Subject, Token};
+use annulus_access::{
+    Can, ClientTls, Clients, FullPolicy, Grant, MIN_TOKEN_BYTES, MemberTlsStep, Rule, Subject, Token,
+};
 use annulus_client::{Builder, Client};
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::shell_word;
-use annulus_security::access::documents::Rules;
 use annulus_security::access::tokens;
 use annulus_security::args::{Certs, Settings};
 use annulus_security::certs;
 use annulus_security::policy::Editor;
+use annulus_security::rules::{self, Rules};
 use annulus_security::staged_file::{PRIVATE, StagedFile};
 use annulus_tls::{DEFAULT_MEMBER_NAME, unix_time};
 
@@ -82,17 +84,20 @@ impl Tls {
     pub(crate) async fn store_policy(&self, client: &Client, places: &[Place], rules: &Rules) -> Result<(), Failure> {
         let members = places.iter().map(|place| (place.name.clone(), place.admin_address.clone())).collect();
         let (editor, token) = (Editor::at(client.clone(), members, CHANGE_TIMEOUT)?, self.token()?);
-        let edit = |policy: &mut Policy| {
+        let edit = |full: &mut FullPolicy| {
+            let policy = &mut full.policy;
             SETTINGS.step(policy);
             if !policy.tokens.contains(&token) {
                 policy.tokens.retain(|other| other.user != ADMIN);
                 policy.tokens.push(token.clone());
             }
             policy.rules.insert(ADMIN.to_owned(), admin_rule());
-            policy.rules.retain(|name, _| !name.starts_with(FILE_PREFIX));
-            policy.rules.extend(rules.iter().map(|(name, rule)| (format!("{FILE_PREFIX}{name}"), rule.clone())));
+            rules::edit(full, |all| {
+                all.retain(|name, _| !name.starts_with(FILE_PREFIX));
+                all.extend(rules.iter().map(|(name, rule)| (format!("{FILE_PREFIX}{name}"), rule.clone())));
+            });
         };
-        while !SETTINGS.is_last_step(&editor.change(edit).await?) {}
+        while !SETTINGS.is_last_step(&editor.change(edit).await?.policy) {}
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use annulus_command::keyspaces::Keyspaces;
 use annulus_command::output::Format;
 use annulus_command::recovery::Confirm;
 use annulus_command::troubleshooting::DOCUMENTATION;
@@ -60,6 +61,8 @@ pub(crate) enum KubeCommand {
     Status(Status),
     /// Verify and compare all replicas now; the store repairs the damage that it finds
     Check(Check),
+    /// List, create, change or delete the keyspaces that clients of etcd use
+    Keyspaces(Keyspaces<ClusterOption>),
     /// Show pending steps and replica moves, and what blocks them
     Plan(Plan),
     /// Move all replicas and leaders off members, without removing the members
@@ -82,6 +85,13 @@ pub(crate) enum KubeCommand {
     Restore(Restore),
     /// Collect resources, logs and metrics into an archive for troubleshooting
     Report(Report),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterOption {
+    /// Name of the StorageCluster; optional if the namespace has only one
+    #[arg(long, value_name = "CLUSTER")]
+    pub(crate) cluster: Option<String>,
 }
 
 /// Selects a store.

@@ -7,6 +7,7 @@
 //!  pause, resume  ──▶ a field of its spec ─┴─▶ the operator acts
 //!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
 //!  check          ──▶ a member, which requests it from every partition
+//!  keyspaces      ──▶ a member
 //!  recover        ──▶ a member, because the operator never decides to lose data
 //!  backup, restore ─▶ a new StorageBackup or StorageCluster
 //!  report         ◀── resources, logs and metrics
@@ -32,6 +33,7 @@ mod connect;
 mod credentials;
 mod drain;
 mod integrity;
+mod keyspaces;
 mod members;
 mod missing_sidecars;
 mod operator;
@@ -61,6 +63,7 @@ pub async fn run(kube: Kube) -> Result<(), Failure> {
     match kube.command {
         KubeCommand::Status(status) => status::run(&server, &status).await,
         KubeCommand::Check(arguments) => check::run(&server, &arguments).await,
+        KubeCommand::Keyspaces(arguments) => keyspaces::run(&server, &arguments).await,
         KubeCommand::Plan(plan) => plan::run(&server, &plan).await,
         KubeCommand::Drain(named) => drain::run(&server, &named, drain::Action::Drain).await,
         KubeCommand::Undrain(named) => drain::run(&server, &named, drain::Action::Undrain).await,

@@ -56,7 +56,8 @@ pub struct Show {
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "These commands need the right `admin`. A change returns when all reachable members have applied it. In \
-                        Kubernetes, use `kubectl apply` instead: the operator overwrites other changes."
+                        Kubernetes, use `kubectl apply` instead: the operator overwrites all rules except those that \
+                        have only a keyspace."
 )]
 pub enum Access {
     /// Create or replace rules from StorageAccess documents
@@ -76,9 +77,10 @@ pub enum Access {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Each document replaces the rule of the same name. Documents of other kinds are skipped. `keys` and \
-                        `locks` are prefixes without wildcards, and \"\" means all. Example:\n\n  \
+                        `locks` are prefixes without wildcards, and \"\" means all. `keyspace` is the exact name of \
+                        the subjects' only keyspace. Example:\n\n  \
                         spec:\n    subjects: [{user: alice}]\n    allow:\n      - {keys: orders/, can: [read, write]}\n      \
-                        - {locks: orders-, can: [hold, inspect]}"
+                        - {locks: orders-, can: [hold, inspect]}\n      - {keyspace: orders, can: [read, write]}"
 )]
 pub struct Apply {
     /// File with the documents; - reads stdin
@@ -113,6 +115,9 @@ pub struct Check {
     pub(crate) right: Can,
     /// Key or lock name; omit it for admin and metrics
     pub(crate) name: Option<OsString>,
+    /// Check the right on this keyspace instead of a key
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    pub(crate) keyspace: Option<String>,
     #[command(flatten)]
     pub(crate) show: Show,
 }

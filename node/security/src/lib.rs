@@ -11,5 +11,6 @@ pub mod certs;
 pub mod manifest;
 pub mod policy;
 pub mod reports;
+pub mod rules;
 pub mod settings;
 pub mod staged_file;

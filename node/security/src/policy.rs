@@ -8,14 +8,14 @@
 
 use std::time::Duration;
 
-use annulus_access::{Policy, Rule, VersionedPolicy};
+use annulus_access::FullPolicy;
 use annulus_api::problem::Kind;
 use annulus_client::admin::Admin;
 use annulus_client::{Client, Error, Problem};
 use annulus_command::connect::Connect;
 use annulus_command::exit::Failure;
 use annulus_command::problem::kind_of;
-use annulus_command::{eprintln, troubleshooting};
+use annulus_command::{eprintln, keyspaces, troubleshooting};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -49,8 +49,8 @@ impl Editor {
         Ok(Self { client, admin, members, timeout })
     }
 
-    pub(crate) async fn read(&self) -> Result<VersionedPolicy, Failure> {
-        self.admin.policy().await.map_err(|error| match error {
+    pub(crate) async fn read(&self) -> Result<FullPolicy, Failure> {
+        self.admin.full_policy().await.map_err(|error| match error {
             Error::Refused(problem) if problem.status == 404 => Failure::Refused(
                 "the release of the members has no security policy; start them with a newer one. Nothing was changed."
                     .to_owned(),
@@ -60,7 +60,7 @@ impl Editor {
     }
 
     /// Applies `edit`, and returns the new policy. `edit` can run several times, also on its own result.
-    pub async fn change(&self, edit: impl Fn(&mut Policy)) -> Result<Policy, Failure> {
+    pub async fn change(&self, edit: impl Fn(&mut FullPolicy)) -> Result<FullPolicy, Failure> {
         let mut doubt = None;
         let stored = self.store(edit, &mut doubt).await.map_err(|failure| match doubt {
             Some(reason) => Failure::OutcomeUnknown(format!(
@@ -81,18 +81,31 @@ impl Editor {
                 "annulus: these credentials no longer have the right `admin`; admin.crt of `annulus certs` always has it"
             );
         }
-        Ok(stored.policy)
+        Ok(stored)
     }
 
     /// Sets `doubt` if an attempt may have changed the policy.
-    async fn store(&self, edit: impl Fn(&mut Policy), doubt: &mut Option<String>) -> Result<VersionedPolicy, Failure> {
+    async fn store(&self, edit: impl Fn(&mut FullPolicy), doubt: &mut Option<String>) -> Result<FullPolicy, Failure> {
         let (began, mut reported) = (Instant::now(), String::new());
         loop {
             let mut next = self.read().await?;
-            edit(&mut next.policy);
-            next.policy.validate().map_err(|invalid| Failure::Refused(format!("{invalid}. Nothing was changed.")))?;
-            let reason = match self.admin.put_policy(&next).await {
-                Ok(version) => return Ok(VersionedPolicy { version, ..next }),
+            let supports_keyspaces = next.keyspace_rules.is_some();
+            edit(&mut next);
+            let validated = next.policy.validate().and_then(|()| next.validate_keyspace_rules());
+            validated.map_err(|invalid| Failure::Refused(format!("{invalid}. Nothing was changed.")))?;
+            let reason = match self.admin.put_full_policy(&next).await {
+                Ok(version) => {
+                    next.version = version;
+                    return Ok(next);
+                }
+                // An older member reports only an unknown field.
+                Err(Error::Refused(problem))
+                    if kind_of(&problem) == Some(Kind::InvalidJson)
+                        && !supports_keyspaces
+                        && next.keyspace_rules.is_some() =>
+                {
+                    return Err(keyspaces::unsupported());
+                }
                 Err(Error::Conflict(problem)) if is_temporary(&problem) => problem.detail,
                 Err(Error::OutcomeUnknown { reason }) => doubt.insert(reason).clone(),
                 Err(error) => return Err(error.into()),
@@ -125,11 +138,6 @@ impl Editor {
             }
         }
     }
-}
-
-/// Returns the rules that name a subject.
-pub(crate) fn rules_of<'a>(policy: &'a Policy, subject: &str) -> impl Iterator<Item = (&'a String, &'a Rule)> {
-    policy.rules.iter().filter(move |(_, rule)| rule.subjects.iter().any(|named| named.to_string() == subject))
 }
 
 fn is_temporary(conflict: &Problem) -> bool {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use annulus_access::{Clients, MemberTlsStep, Policy, VersionedPolicy};
+use annulus_access::{Clients, MemberTlsStep, Policy};
 use annulus_command::connect::Connect;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::args::{self, SecurityCommand, Settings, Show};
 use crate::policy::Editor;
 use crate::reports::{Reports, settings_text};
+use crate::rules;
 
 /// Shows or changes the settings.
 pub async fn run(arguments: args::Security) -> Result<(), Failure> {
@@ -24,7 +25,8 @@ pub async fn run(arguments: args::Security) -> Result<(), Failure> {
 
 async fn show(arguments: &Show) -> Result<(), Failure> {
     let editor = Editor::connect(&arguments.connect).await?;
-    let VersionedPolicy { version, policy: Policy { clients, tls, rules, tokens, .. } } = editor.read().await?;
+    let full = editor.read().await?;
+    let (version, rules, Policy { clients, tls, tokens, .. }) = (full.version, rules::of(&full), full.policy);
     let reports = Reports::collect(&editor.client.nodes(), &*editor.client.ring().await?).await;
     let (rules, tokens, warnings) = (rules.len(), tokens.len(), reports.warnings(version, unix_time()));
     let mut out = io::stdout().lock();
@@ -46,14 +48,14 @@ async fn show(arguments: &Show) -> Result<(), Failure> {
 async fn set(settings: Settings, connect: &Connect) -> Result<(), Failure> {
     let editor = Editor::connect(connect).await?;
     check(settings, editor.read().await?.policy, editor.client.uses_tls())?;
-    let policy = loop {
-        let policy = editor.change(|policy| settings.step(policy)).await?;
-        if settings.is_last_step(&policy) {
-            break policy;
+    let (has_rules, policy) = loop {
+        let full = editor.change(|full| settings.step(&mut full.policy)).await?;
+        if settings.is_last_step(&full.policy) {
+            break (!rules::of(&full).is_empty(), full.policy);
         }
-        eprintln!("tls.members: {}", policy.tls.members);
+        eprintln!("tls.members: {}", full.policy.tls.members);
     };
-    if policy.clients == Clients::Authenticated && policy.rules.is_empty() {
+    if policy.clients == Clients::Authenticated && !has_rules {
         eprintln!(
             "annulus: the store has no rules, so no client can use keys or locks; add rules with `annulus access apply`"
         );

@@ -56,8 +56,11 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::Moment => one("/v1/moments/0000000000000001", Value::Null),
         Route::AdminMoments => one("/admin/v1/moments?timeout=never", Value::Null),
         Route::AdminCheck => one("/admin/v1/check?timeout=never", Value::Null),
+        Route::AdminKeyspace => one("/admin/v1/keyspaces/none", Value::Null),
         Route::AdminMoment => one("/admin/v1/moments/none", Value::Null),
         Route::AdminRecords => one("/admin/v1/moments/none/records", Value::Null),
+        Route::AdminKeyspaceRecords => one("/admin/v1/moments/none/keyspaces", Value::Null),
+        Route::AdminRestoreKeyspace => one("/admin/v1/restore/keyspaces/NONE", Value::Null),
         Route::AdminMember => one("/admin/v1/members/none", Value::Null),
         Route::AdminDrain => one("/admin/v1/members/none/drain", Value::Null),
         Route::AdminEvict => one("/admin/v1/leaders/evict?for=never", Value::Null),
@@ -73,6 +76,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         | Route::AdminReplicationFactor
         | Route::AdminPolicy
         | Route::AdminPlan
+        | Route::AdminKeyspaces
         | Route::AdminHistory
         | Route::AdminBackupParts
         | Route::AdminRestore

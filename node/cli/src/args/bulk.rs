@@ -27,7 +27,8 @@ pub(crate) struct Touch {
 }
 
 const FORMAT: &str = "Each line is a JSON object with `key`, `value`, `version`, and `ttl_ms` if the key expires. Bytes that are not UTF-8 are in \
-                      `key_base64` and `value_base64`. `annulus import` reads the same lines.";
+                      `key_base64` and `value_base64`. `annulus import` reads the same lines. Neither command includes keyspaces: use \
+                      `annulus backup` for them.";
 
 #[derive(Debug, Args)]
 #[command(after_help = FORMAT)]

@@ -16,6 +16,7 @@ use annulus_bench::Bench;
 use annulus_command::check;
 use annulus_command::connect::Connect;
 use annulus_command::exit::ExitCodes;
+use annulus_command::keyspaces::Keyspaces;
 use annulus_command::output::Format;
 use annulus_command::troubleshooting::DOCUMENTATION;
 use annulus_dev::args::Dev;
@@ -191,7 +192,7 @@ pub(crate) enum Command {
     Watch(Watch),
     /// Change when keys expire, without changing their values
     Touch(Touch),
-    /// Export keys, values and remaining TTLs as JSON lines
+    /// Export keys, values and remaining TTLs as JSON lines; keyspaces are not included
     Export(Export),
     /// Import keys from an export
     Import(Import),
@@ -210,6 +211,8 @@ pub(crate) enum Command {
     /// Execute a command that is killed when its parent process exits
     #[command(hide = true)]
     Tied(Tied),
+    /// List, create, change or delete the keyspaces that clients of etcd use
+    Keyspaces(Box<Keyspaces<Connect>>),
     /// Show how replicas and leaders are distributed over the members
     Ring(Ring),
     /// List, add, drain or remove members, or change the number of replicas

@@ -1,21 +1,18 @@
 //! Reads StorageAccess documents as rules. Outside Kubernetes, only `spec.subjects` and `spec.allow` are required.
+//!
+//! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace.
 
-use std::collections::BTreeMap;
-
-use annulus_access::Rule;
-use annulus_crds::StorageAccessSpec;
-use annulus_crds::storage_access::{Grant, Subject};
+use annulus_access::{Can, Grant, KeyspaceRule, Rule};
+use annulus_crds::storage_access::Subject;
 use annulus_files::Mistake;
 use annulus_files::yaml::{Documents, Value};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::manifest::{is_like_rule, kind, objects};
+use crate::rules::{Parts, Rules};
 
 const KIND: &str = "StorageAccess";
-
-/// Rules by their names: `NAME`, or `NAMESPACE/NAME` if the document has a namespace.
-pub type Rules = BTreeMap<String, Rule>;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -39,10 +36,20 @@ struct Metadata {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Spec {
-    #[serde(default)]
-    cluster: String,
+    #[serde(default, rename = "cluster")]
+    _cluster: String,
     subjects: Vec<Subject>,
-    allow: Vec<Grant>,
+    allow: Vec<Allowed>,
+}
+
+/// An item of `allow`. Unlike the Kubernetes resource, it can name a keyspace.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Allowed {
+    keys: Option<String>,
+    locks: Option<String>,
+    keyspace: Option<String>,
+    can: Vec<Can>,
 }
 
 /// Parses a file that must contain at least one rule. A document without a kind is read as a StorageAccess.
@@ -95,7 +102,7 @@ fn names(object: Value<'_>) -> impl Iterator<Item = Value<'_>> {
 fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, Mistake> {
     let mut rules = Rules::new();
     for object in objects {
-        let Document { api_version, metadata, spec: Spec { cluster, subjects, allow }, .. } = object.read()?;
+        let Document { api_version, metadata, spec, .. } = object.read()?;
         if let Some(other) = api_version.filter(|version| !version.starts_with("annulus.dev/")) {
             return Err(object.mistake(format!("apiVersion: `{other}` is not annulus.dev/v1alpha1")));
         }
@@ -104,15 +111,43 @@ fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, M
         let name = name.ok_or_else(|| object.mistake("the rule has no name; add metadata.name, or use --name"))?;
         let namespace = metadata.namespace.as_deref();
         let name = namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
-        let wrong_grant = allow.iter().position(|grant| annulus_access::Grant::from(grant).validate().is_err());
-        let place = wrong_grant.and_then(|index| object.field("spec")?.field("allow")?.items()?.nth(index));
-        let rule = StorageAccessSpec { cluster, subjects, allow }.rule(namespace.unwrap_or("default"));
-        let rule = rule.map_err(|invalid| place.unwrap_or(object).mistake(invalid.to_string()))?;
+        let rule = parts(object, spec, namespace.unwrap_or("default"))?;
         if rules.insert(name.clone(), rule).is_some() {
             return Err(object.mistake(format!("two rules have the name `{name}`; give each its own metadata.name")));
         }
     }
     Ok(rules)
+}
+
+fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistake> {
+    let subjects: Vec<_> = spec.subjects.iter().map(|subject| subject.resolve(namespace)).collect();
+    let (mut parts, mut allow) = (Parts::default(), Vec::new());
+    for (index, Allowed { keys, locks, keyspace, can }) in spec.allow.into_iter().enumerate() {
+        let place = || object.field("spec")?.field("allow")?.items()?.nth(index);
+        let mistake = |reason: &str| place().unwrap_or(object).mistake(format!("spec: allow[{index}]: {reason}"));
+        match keyspace {
+            Some(_) if keys.is_some() || locks.is_some() => {
+                return Err(mistake("rights apply to a whole keyspace, so it can't have `keys` or `locks`"));
+            }
+            Some(_) if parts.keyspace.is_some() => return Err(mistake("a subject can have only one keyspace")),
+            Some(name) => {
+                let rule = KeyspaceRule::new(subjects.clone(), name, &can);
+                rule.validate().map_err(|reason| place().unwrap_or(object).mistake(format!("spec: {reason}")))?;
+                parts.keyspace = Some(rule);
+            }
+            None => {
+                let grant = Grant { keys, locks, can };
+                grant.validate().map_err(|reason| mistake(&reason))?;
+                allow.push(grant);
+            }
+        }
+    }
+    if !allow.is_empty() || parts.keyspace.is_none() {
+        let rule = Rule { subjects, allow };
+        rule.validate().map_err(|reason| object.mistake(format!("spec: {reason}")))?;
+        parts.grants = Some(rule);
+    }
+    Ok(parts)
 }
 
 #[cfg(test)]
@@ -131,7 +166,8 @@ mod tests {
             SPEC.replace("demo", "other")
         );
         let rules = read(&text, Some("file"), Some("demo")).unwrap();
-        let subjects: Vec<String> = rules.iter().map(|(name, rule)| format!("{name} {}", rule.subjects[0])).collect();
+        let subjects: Vec<String> =
+            rules.iter().map(|(name, rule)| format!("{name} {}", rule.grants.as_ref().unwrap().subjects[0])).collect();
         assert_eq!(subjects, ["file system:serviceaccount:default:orders", "shop/a system:serviceaccount:shop:orders"]);
     }
 
@@ -141,6 +177,9 @@ mod tests {
             (SPEC.replace("write", "wirte"), 5, "wirte"),
             (SPEC.replace("keys", "key"), 5, "unknown field `key`"),
             (SPEC.replace("write", "hold"), 5, "allow[0]"),
+            (SPEC.replace("keys", "keyspace"), 5, "the name of a keyspace"),
+            (SPEC.replace("keys", "keyspace: a, keys"), 5, "a whole keyspace"),
+            (SPEC.replace("keys: orders/", "keyspace: a") + "    - {keyspace: b, can: [read]}", 6, "only one keyspace"),
             // A forgotten prefix must not mean all keys.
             (SPEC.replace("orders/", ""), 5, "allow[0]"),
             (SPEC.replace("alice", "alice\u{a0}"), 3, "this is a no-break space"),

@@ -5,15 +5,16 @@ pub mod tokens;
 
 use std::io::{self, Write};
 
-use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Rights, Rule};
+use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Subject};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format};
 use annulus_command::{eprintln, input};
 use annulus_files::load;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::args::{Access, Apply, Check, DeleteRules, Show};
-use crate::policy::{Editor, rules_of};
+use crate::policy::Editor;
+use crate::rules;
 
 /// Documents are longer than their rules in a policy.
 const MAX_FILE_BYTES: u64 = 4 * MAX_POLICY_BYTES as u64;
@@ -36,10 +37,11 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
     };
     let rules = load(file, MAX_FILE_BYTES).and_then(read).map_err(|error| Failure::Usage(error.to_string()))?;
     let editor = Editor::connect(connect).await?;
-    let before = editor.read().await?.policy.rules;
-    warn_if_open(&editor.change(|policy| policy.rules.extend(rules.clone())).await?);
+    let before = rules::of(&editor.read().await?);
+    warn_if_open(&editor.change(|full| rules::edit(full, |all| all.extend(rules.clone()))).await?.policy);
     for (name, rule) in &rules {
-        let prefixes = rule.allow.iter().flat_map(|grant| grant.keys.iter().chain(&grant.locks));
+        let grants = rule.grants.iter().flat_map(|rule| &rule.allow);
+        let prefixes = grants.flat_map(|grant| grant.keys.iter().chain(&grant.locks));
         for prefix in prefixes.filter(|prefix| prefix.ends_with('*')) {
             eprintln!(
                 "annulus: `*` in {prefix:?} is not a wildcard; without it, the prefix matches all names that start with it"
@@ -52,18 +54,24 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
 }
 
 async fn list(arguments: &Show) -> Result<(), Failure> {
-    let policy = Editor::connect(&arguments.connect).await?.read().await?.policy;
-    warn_if_open(&policy);
-    let row = |(name, rule): (&String, &Rule)| {
-        let subjects: Vec<String> = rule.subjects.iter().map(|subject| visible(&subject.to_string())).collect();
-        vec![visible(name), subjects.join(", "), rule.allow.iter().map(grant_text).collect::<Vec<_>>().join("; ")]
-    };
-    let text = match arguments.output {
-        Format::Json => json!(policy.rules).to_string(),
-        Format::Text => {
-            output::table(&["rule", "subjects", "allow"], &[], &policy.rules.iter().map(row).collect::<Vec<_>>())
-                .join("\n")
+    let full = Editor::connect(&arguments.connect).await?.read().await?;
+    warn_if_open(&full.policy);
+    let (rules, mut rows) = (rules::of(&full), Vec::new());
+    for (name, parts) in &rules {
+        let mut add_row = |subjects: &[Subject], allow| {
+            let subjects: Vec<String> = subjects.iter().map(|subject| visible(&subject.to_string())).collect();
+            rows.push(vec![visible(name), subjects.join(", "), allow]);
+        };
+        if let Some(rule) = &parts.grants {
+            add_row(&rule.subjects, rule.allow.iter().map(grant_text).collect::<Vec<_>>().join("; "));
         }
+        if let Some(rule) = &parts.keyspace {
+            add_row(&rule.subjects, format!("{} keyspace {:?}", rights_text(&rule.can), rule.keyspace));
+        }
+    }
+    let text = match arguments.output {
+        Format::Json => rules.iter().map(|(name, parts)| (name, parts.to_json())).collect::<Value>().to_string(),
+        Format::Text => output::table(&["rule", "subjects", "allow"], &[], &rows).join("\n"),
     };
     Ok(writeln!(io::stdout(), "{text}")?)
 }
@@ -74,8 +82,12 @@ fn visible(name: &str) -> String {
     if name.trim() == name && quoted.len() == name.len() + 2 { name.to_owned() } else { quoted }
 }
 
+fn rights_text(can: &[Can]) -> String {
+    can.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
 fn grant_text(grant: &Grant) -> String {
-    let rights = grant.can.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let rights = rights_text(&grant.can);
     match (&grant.keys, &grant.locks) {
         (Some(prefix), _) => format!("{rights} keys {prefix:?}"),
         (_, Some(prefix)) => format!("{rights} locks {prefix:?}"),
@@ -85,26 +97,34 @@ fn grant_text(grant: &Grant) -> String {
 
 async fn delete(DeleteRules { names, connect }: &DeleteRules) -> Result<(), Failure> {
     let editor = Editor::connect(connect).await?;
-    let rules = editor.read().await?.policy.rules;
+    let rules = rules::of(&editor.read().await?);
     if let Some(missing) = names.iter().find(|name| !rules.contains_key(*name)) {
         return Err(Failure::Refused(format!(
             "there is no rule `{missing}`; `annulus access list` lists them. Nothing was changed."
         )));
     }
-    editor.change(|policy| policy.rules.retain(|name, _| !names.contains(name))).await?;
+    editor.change(|full| rules::edit(full, |all| all.retain(|name, _| !names.contains(name)))).await?;
     Ok(names.iter().try_for_each(|name| writeln!(io::stdout(), "{name} deleted"))?)
 }
 
-async fn check(Check { subject, right, name, show }: &Check) -> Result<(), Failure> {
+async fn check(Check { subject, right, name, keyspace, show }: &Check) -> Result<(), Failure> {
     let name = match (right, name) {
+        (Can::Read | Can::Write, _) if keyspace.is_some() => Vec::new(),
+        _ if keyspace.is_some() => {
+            return Err(Failure::Usage("the rights on a keyspace are read and write".to_owned()));
+        }
         (Can::Admin | Can::Metrics, None) => Vec::new(),
         (Can::Admin | Can::Metrics, Some(_)) => return Err(Failure::Usage(format!("`{right}` takes no key or lock"))),
         (_, Some(name)) => input::name(name),
         (_, None) => return Err(Failure::Usage(format!("`{right}` must be followed by a key or a lock"))),
     };
-    let policy = Editor::connect(&show.connect).await?.read().await?.policy;
+    let full = Editor::connect(&show.connect).await?.read().await?;
+    let (rules, policy) = (rules::of_subject(&full, subject), full.policy);
     warn_if_open(&policy);
-    let allowing = rules_of(&policy, subject).filter(|(_, rule)| Rights::of(&rule.allow).allows(*right, &name));
+    let allowing = rules.iter().filter(|(_, parts)| match keyspace {
+        Some(keyspace) => parts.allows_keyspace(*right, keyspace),
+        None => parts.allows(*right, &name),
+    });
     let allowing: Vec<&str> = allowing.map(|(name, _)| name.as_str()).collect();
     let is_enforced = policy.clients == Clients::Authenticated;
     let text = match show.output {
@@ -112,7 +132,7 @@ async fn check(Check { subject, right, name, show }: &Check) -> Result<(), Failu
             json!({"allowed": !allowing.is_empty(), "rules": allowing, "enforced": is_enforced}).to_string()
         }
         Format::Text if !allowing.is_empty() => format!("allowed by {}", allowing.join(", ")),
-        Format::Text if rules_of(&policy, subject).next().is_none() => format!("denied: no rule names `{subject}`"),
+        Format::Text if rules.is_empty() => format!("denied: no rule names `{subject}`"),
         Format::Text => format!("denied: no rule of `{subject}` allows it"),
     };
     // A closed output counts as success, so the denial comes first.

@@ -11,7 +11,8 @@ use annulus_tls::unix_time;
 use serde_json::{Value, json};
 
 use crate::args::{CreateToken, RevokeTokens, Show, Tokens};
-use crate::policy::{Editor, rules_of};
+use crate::policy::Editor;
+use crate::rules;
 use crate::staged_file::{PRIVATE, StagedFile};
 
 pub(super) async fn run(command: Tokens) -> Result<(), Failure> {
@@ -39,13 +40,13 @@ async fn create(CreateToken { user, file, lifetime, overlap, connect }: &CreateT
     let token = Token { expires_at: lifetime.map(after), ..Token::new(user, secret.as_bytes()) };
     // Clients may read the file at any time, so it is replaced only after the members accept the token.
     let staged = file.as_ref().map(|path| StagedFile::write(path, &secret, PRIVATE)).transpose()?;
-    let policy = editor.change(|policy| add(&mut policy.tokens, &token, overlap.map(after), now_s)).await?;
+    let policy = editor.change(|full| add(&mut full.policy.tokens, &token, overlap.map(after), now_s)).await?;
     match staged {
         Some(staged) => staged.commit()?,
         None => write!(io::stdout(), "{secret}")?,
     }
     eprintln!("Created the token {} of `{user}`.", id(&token));
-    if rules_of(&policy, user).next().is_none() {
+    if rules::of_subject(&policy, user).is_empty() {
         eprintln!("annulus: no rule names `{user}` yet; add one with `annulus access apply`");
     }
     Ok(())
@@ -90,7 +91,7 @@ async fn revoke(RevokeTokens { user, id: only, connect }: &RevokeTokens) -> Resu
     if revoked.is_empty() {
         return Err(Failure::Refused("there is no such token; `annulus access token list` lists them".to_owned()));
     }
-    editor.change(|policy| policy.tokens.retain(|token| !is_named(token))).await?;
+    editor.change(|full| full.policy.tokens.retain(|token| !is_named(token))).await?;
     Ok(revoked.iter().try_for_each(|token| writeln!(io::stdout(), "{} revoked", id(token)))?)
 }
 

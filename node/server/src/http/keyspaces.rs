@@ -116,7 +116,7 @@ fn status_of(name: &Name, reply: Reply) -> Result<Status, Problem> {
     let problem = |reply| partition_problem(&reply, "keyspace", "list the keyspaces to see the result");
     let Reply::Keyspace(response) = reply else { return Err(problem(reply)) };
     let (kind, reason) = match response.result {
-        Ok(Output::Status(status)) => return Ok(status),
+        Ok(Output::Status(status)) => return Ok(*status),
         Err(Failure::NoKeyspace) => (Kind::KeyspaceNotFound, format!("there is no keyspace `{name}`")),
         Err(Failure::KeyspaceExists) => (Kind::KeyspaceExists, format!("the keyspace `{name}` exists already")),
         Err(Failure::TooManyKeyspaces) => (

@@ -5,6 +5,7 @@ mod clusters;
 mod damage;
 mod environment;
 mod fixture;
+mod keyspaces;
 mod security;
 mod stale_status;
 mod waiting;

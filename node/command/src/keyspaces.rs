@@ -1,0 +1,205 @@
+//! The parts that `annulus keyspaces` and `kubectl annulus keyspaces` share: arguments, the confirmation and the output.
+
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+
+use annulus_api::problem::Kind;
+use annulus_client::keyspaces::{Keyspace, List, Settings};
+use annulus_files::units::write_duration;
+use annulus_types::keyspace::Name;
+use clap::{ArgGroup, Args, Subcommand};
+use indicatif::BinaryBytes;
+use serde_json::json;
+
+use crate::exit::Failure;
+use crate::output::{self, Format};
+use crate::{input, troubleshooting};
+
+/// Maximum number of partitions in an error.
+const SHOWN_PARTITIONS: usize = 16;
+
+/// Arguments of `keyspaces`. `T` selects the store.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(
+    after_help = "Each keyspace behaves like a separate etcd. An open store serves `default`. `annulus access apply` gives a \
+                  subject another keyspace. See docs/keyspaces.md"
+)]
+pub struct Keyspaces<T: Args> {
+    #[command(subcommand)]
+    command: Option<Command<T>>,
+    #[command(flatten)]
+    common: Common<T>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command<T: Args> {
+    /// List the keyspaces; exits with 4 if the list may be incomplete
+    List(Common<T>),
+    /// Create an empty keyspace
+    Create(Configure<T>),
+    /// Change the quota or the history of a keyspace
+    #[command(group = ArgGroup::new("settings").args(["quota", "history"]).required(true).multiple(true))]
+    Change(Configure<T>),
+    /// Delete a keyspace with all its keys and leases
+    Delete {
+        /// Name of the keyspace
+        name: Name,
+        /// Do not ask for a confirmation
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        common: Common<T>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Configure<T: Args> {
+    /// Name of the keyspace
+    name: Name,
+    /// Limit on the size of the keys and leases, from 1MiB to 8GiB; a new keyspace has 2GiB
+    #[arg(long, value_parser = input::size, value_name = "SIZE")]
+    quota: Option<u64>,
+    /// Age at which revisions are compacted, from 10s to 3650d; a new keyspace has 1h
+    #[arg(long, value_parser = input::duration, value_name = "DURATION")]
+    history: Option<Duration>,
+    #[command(flatten)]
+    common: Common<T>,
+}
+
+#[derive(Debug, Args)]
+struct Common<T: Args> {
+    #[command(flatten)]
+    store: T,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
+    output: Format,
+}
+
+/// A request for one keyspace.
+#[derive(Debug, Clone, Copy)]
+pub enum Action {
+    Get,
+    Create(Settings),
+    Change(Settings),
+    Delete,
+}
+
+/// The admin ports of a store.
+pub trait Store {
+    /// Lists the keyspaces.
+    fn list(&self) -> impl Future<Output = Result<List, Failure>>;
+
+    /// Sends a request, and returns the state of its keyspace.
+    fn send(&self, name: &str, action: Action) -> impl Future<Output = Result<Keyspace, Failure>>;
+}
+
+impl<T: Args> Keyspaces<T> {
+    /// Returns the options that select the store.
+    pub fn selection(&self) -> &T {
+        &self.common().store
+    }
+
+    /// Runs the command.
+    pub async fn run(&self, store: &impl Store) -> Result<(), Failure> {
+        let format = self.common().output;
+        let (name, action, outcome) = match &self.command {
+            None | Some(Command::List(_)) => return print_list(&store.list().await?, format),
+            Some(Command::Create(new)) => (&new.name, Action::Create(new.settings()), "created"),
+            Some(Command::Change(new)) => (&new.name, Action::Change(new.settings()), "changed"),
+            Some(Command::Delete { name, yes, .. }) => {
+                if !yes {
+                    confirm(&store.send(name.as_str(), Action::Get).await?)?;
+                }
+                (name, Action::Delete, "deleted")
+            }
+        };
+        let keyspace = store.send(name.as_str(), action).await?;
+        if matches!(action, Action::Change(_)) && keyspace.bytes > keyspace.quota_bytes {
+            eprintln!("annulus: `{name}` is larger than its quota, so it accepts no new keys until others are deleted");
+        }
+        Ok(match format {
+            Format::Json => writeln!(io::stdout(), "{}", json!(keyspace)),
+            Format::Text => writeln!(io::stdout(), "{name} {outcome}"),
+        }?)
+    }
+
+    fn common(&self) -> &Common<T> {
+        match &self.command {
+            None => &self.common,
+            Some(Command::List(common) | Command::Delete { common, .. }) => common,
+            Some(Command::Create(new) | Command::Change(new)) => &new.common,
+        }
+    }
+}
+
+impl<T: Args> Configure<T> {
+    fn settings(&self) -> Settings {
+        let settings = self.quota.into_iter().fold(Settings::default(), Settings::quota_bytes);
+        self.history.into_iter().fold(settings, Settings::history)
+    }
+}
+
+/// Returns the failure for a member of a release without keyspaces.
+pub fn unsupported() -> Failure {
+    Failure::Refused(
+        "keyspaces work only when all members run a release that supports them. Nothing was changed.".to_owned(),
+    )
+    .see(Kind::UpdateUnfinished.slug())
+}
+
+/// Returns the failure for a change that may have been applied.
+pub fn outcome_unknown(reason: &str) -> Failure {
+    Failure::OutcomeUnknown(format!(
+        "outcome unknown: {reason}\n  List the keyspaces to see whether the change was applied."
+    ))
+    .see(troubleshooting::OUTCOME_UNKNOWN)
+}
+
+fn confirm(Keyspace { name, keys, .. }: &Keyspace) -> Result<(), Failure> {
+    let effect = format!("deletes the keyspace `{name}` with {}", output::keys(*keys));
+    if !io::stdin().is_terminal() {
+        return Err(Failure::Usage(format!(
+            "this {effect}; without a terminal, confirm with --yes. Nothing was changed."
+        )));
+    }
+    eprintln!("This {effect}. To continue, type its name:");
+    if input::confirmation()?.trim() != name {
+        return Err(Failure::Refused(format!("the confirmation must be `{name}`. Nothing was changed.")));
+    }
+    Ok(())
+}
+
+fn print_list(list: &List, format: Format) -> Result<(), Failure> {
+    let head = ["keyspace", "keys", "size", "quota", "revision", "history", "history size", "partition"];
+    let rows: Vec<_> = list.keyspaces.iter().map(row).collect();
+    let written = match format {
+        Format::Json => writeln!(io::stdout(), "{}", json!(list)),
+        Format::Text => writeln!(io::stdout(), "{}", output::table(&head, &[1, 2, 3, 4, 5, 6, 7], &rows).join("\n")),
+    };
+    // A closed output counts as success, so an incomplete list comes first.
+    if list.unavailable.is_empty() {
+        return Ok(written?);
+    }
+    let shown: Vec<String> = list.unavailable.iter().take(SHOWN_PARTITIONS).map(u32::to_string).collect();
+    let more = match list.unavailable.len() - shown.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let reason =
+        format!("the list may be incomplete, because these partitions did not respond: {}{more}", shown.join(", "));
+    Err(Failure::Unavailable(reason).see(troubleshooting::NO_LEADER))
+}
+
+fn row(keyspace: &Keyspace) -> Vec<String> {
+    vec![
+        keyspace.name.clone(),
+        keyspace.keys.to_string(),
+        BinaryBytes(keyspace.bytes).to_string(),
+        BinaryBytes(keyspace.quota_bytes).to_string(),
+        keyspace.revision.to_string(),
+        write_duration(Duration::from_millis(keyspace.history_ms)),
+        BinaryBytes(keyspace.history_bytes).to_string(),
+        keyspace.partition.to_string(),
+    ]
+}

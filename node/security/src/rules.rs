@@ -1,0 +1,78 @@
+//! Access rules as users write them. A store keeps the keyspace of a rule apart from its other rights, under the same name.
+
+use std::collections::BTreeMap;
+
+use annulus_access::{Can, FullPolicy, KeyspaceRule, KeyspaceRules, Rights, Rule, Subject};
+use serde_json::{Value, json};
+
+/// Rules by their names.
+pub type Rules = BTreeMap<String, Parts>;
+
+/// The parts of one rule. It has at least one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Parts {
+    /// Rights on keys, locks and the store.
+    pub grants: Option<Rule>,
+    pub keyspace: Option<KeyspaceRule>,
+}
+
+/// Returns all rules of a policy.
+pub(crate) fn of(full: &FullPolicy) -> Rules {
+    let mut rules = Rules::new();
+    for (name, rule) in &full.policy.rules {
+        rules.entry(name.clone()).or_default().grants = Some(rule.clone());
+    }
+    for (name, rule) in full.keyspace_rules.iter().flatten() {
+        rules.entry(name.clone()).or_default().keyspace = Some(rule.clone());
+    }
+    rules
+}
+
+/// Changes the rules of a policy.
+pub fn edit(full: &mut FullPolicy, change: impl FnOnce(&mut Rules)) {
+    let mut rules = of(full);
+    change(&mut rules);
+    full.policy.rules.clear();
+    full.keyspace_rules.iter_mut().for_each(KeyspaceRules::clear);
+    for (name, Parts { grants, keyspace }) in rules {
+        full.policy.rules.extend(grants.map(|rule| (name.clone(), rule)));
+        if let Some(rule) = keyspace {
+            full.keyspace_rules.get_or_insert_default().insert(name, rule);
+        }
+    }
+}
+
+/// Returns the parts of all rules that name a subject.
+pub(crate) fn of_subject(full: &FullPolicy, subject: &str) -> Rules {
+    let lacks = |subjects: &[Subject]| subjects.iter().all(|named| named.to_string() != subject);
+    let mut rules = of(full);
+    rules.retain(|_, Parts { grants, keyspace }| {
+        grants.take_if(|rule| lacks(&rule.subjects));
+        keyspace.take_if(|rule| lacks(&rule.subjects));
+        grants.is_some() || keyspace.is_some()
+    });
+    rules
+}
+
+impl Parts {
+    pub(crate) fn allows(&self, can: Can, name: &[u8]) -> bool {
+        self.grants.as_ref().is_some_and(|rule| Rights::of(&rule.allow).allows(can, name))
+    }
+
+    pub(crate) fn allows_keyspace(&self, can: Can, keyspace: &str) -> bool {
+        self.keyspace.as_ref().is_some_and(|rule| rule.keyspace == keyspace && rule.can.contains(&can))
+    }
+
+    /// Returns the `spec` of the rule's document.
+    pub(crate) fn to_json(&self) -> Value {
+        let Some(KeyspaceRule { subjects, keyspace, can, .. }) = &self.keyspace else { return json!(self.grants) };
+        let mut grant = json!({"keyspace": keyspace, "can": can});
+        let Some(rule) = &self.grants else { return json!({"subjects": subjects, "allow": [grant]}) };
+        if rule.subjects != *subjects {
+            // A client that does not know keyspaces has added subjects to the other part.
+            grant["subjects"] = json!(subjects);
+        }
+        let allow: Value = rule.allow.iter().map(|grant| json!(grant)).chain([grant]).collect();
+        json!({"subjects": rule.subjects, "allow": allow})
+    }
+}
