@@ -75,6 +75,9 @@ pub struct MomentPartition {
     pub version: u64,
     pub bytes: u64,
     pub leader: String,
+    /// Number of keyspaces, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspaces: Option<u32>,
 }
 
 /// All moments that can be read.
@@ -140,4 +143,52 @@ pub struct Restore {
     pub bytes: u64,
     /// Admin address of each partition's leader.
     pub leaders: Vec<String>,
+}
+
+names! {
+    /// The effect of a restored keyspace: `new` fails if its name exists, `replace` replaces that keyspace, and `store` makes
+    /// it a part of the store's unfinished restore.
+    #[cfg_attr(test, schemars(inline))]
+    LoadMode {
+        New = "new",
+        Replace = "replace",
+        Store = "store",
+    }
+}
+
+/// Starts to load a keyspace. Clients don't see it until the load is finished.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeyspaceLoadBegin {
+    /// The id of the store's restore, or else a random number. A request with the same number continues the load.
+    pub restore: u64,
+    pub mode: LoadMode,
+    pub quota_bytes: u64,
+    pub history_ms: u64,
+}
+
+/// Ends a load whose rows are all written.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeyspaceLoadFinish {
+    /// The id of the load.
+    pub id: u64,
+    /// The number and the hash that the rows must have, as `COUNT:HEXHASH`.
+    pub tally: String,
+    /// The revision of the keyspace will be at least 2^32 higher. Ignored in the mode `store`.
+    pub highest_version: u64,
+}
+
+/// The state of a keyspace's load.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct KeyspaceLoad {
+    pub id: u64,
+    /// The step at which the load continues. The highest 64-bit number means that all rows are loaded and verified.
+    pub step: u64,
+    /// Only if the keyspace serves clients: its revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
 }

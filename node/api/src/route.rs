@@ -309,6 +309,11 @@ routes! {
         name: "admin_records", path: "/admin/v1/moments/{id}/records", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("GET", Right::Admin)] },
     }
+    /// A page of one partition's keyspaces in a moment.
+    AdminKeyspaceRecords {
+        name: "admin_keyspace_records", path: "/admin/v1/moments/{id}/keyspaces", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
     /// One partition of a backup, which the member writes.
     AdminBackupParts {
         name: "admin_backup_parts", path: "/admin/v1/backup-parts", ports: ADMIN, relay: Relay::None,
@@ -325,6 +330,13 @@ routes! {
     AdminRestoreKeys {
         name: "admin_restore_keys", path: "/admin/v1/restore/keys", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("POST", Right::Admin)] },
+    }
+    /// The restore of one keyspace.
+    AdminRestoreKeyspace {
+        name: "admin_restore_keyspace", path: "/admin/v1/restore/keyspaces/{name}", ports: ADMIN, relay: Relay::None,
+        operations: const {
+            &[operation("PUT", Right::Admin), operation("POST", Right::Admin), operation("DELETE", Right::Admin)]
+        },
     }
     /// The end of a restore.
     AdminRestoreFinish {

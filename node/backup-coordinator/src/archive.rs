@@ -10,6 +10,7 @@
 //! restarts, a new chain starts with a new backup. That backup uploads only the chunks that have changed.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -180,7 +181,9 @@ impl Chain<'_> {
         let (moment, failure) = (Rc::new(moment), StoreFailure::default());
         let pages =
             |partition| Box::pin(store.pages(&moment, Some(&since), partition).map_ok(move |page| (partition, page)));
-        let changes = iter((0..).take(moment.partitions.len())).flat_map_unordered(CONCURRENCY, pages);
+        // A part that only the earlier moment has contains the deletion of its keyspaces.
+        let parts: BTreeSet<u32> = describe(&moment).parts().chain(describe(&since).parts()).collect();
+        let changes = iter(parts).flat_map_unordered(CONCURRENCY, pages);
         let changes = changes.map_err(|error| failure.keep(error));
         let written = repository.write_mark(&self.position(number), &describe(&moment), changes).await;
         drop(since);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use annulus_backup::{Backup, Found, Location, Part, Repository, Started, format_time, logical_bytes};
+use annulus_backup::{Backup, Found, Location, Part, Repository, Section, Started, format_time, logical_bytes};
 use annulus_client::backup::Moment;
 use futures_util::future::try_join_all;
 use futures_util::stream::iter;
@@ -140,7 +140,11 @@ impl Writer {
         if let Ok(id) = started.moment.id.parse()
             && let Some(moment) = self.store.renew(id).await?
         {
-            return Ok((started, moment));
+            // An older release begins a backup without its keyspaces.
+            if started.moment.parts().eq(describe(&moment).parts()) {
+                return Ok((started, moment));
+            }
+            self.store.admin.end_moment(id).await?;
         }
         let remains = self.repository.delete(&started.name).await.is_err();
         self.begin(Some(started.name), remains).await
@@ -181,7 +185,7 @@ impl Writer {
     /// about to write it.
     async fn finish_or_remove(&self, started: &Started) -> Result<(), Error> {
         let mut parts = Vec::new();
-        for partition in (0..).take(started.moment.partitions.len()) {
+        for partition in started.moment.parts() {
             let Some(part) = self.repository.finished_part(started, partition).await? else {
                 self.observer.notify(Event::RemovingIncomplete { name: &started.name });
                 return Ok(self.repository.delete(&started.name).await.map(drop)?);
@@ -199,8 +203,9 @@ impl Writer {
     pub(crate) async fn write(&self, started: &Started, moment: &Moment) -> Result<Backup, Error> {
         let transfer = self.observer.start_transfer(moment.partitions.iter().map(|partition| partition.bytes).sum());
         let mut by_leader: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-        for (number, partition) in (0..).zip(&moment.partitions) {
-            by_leader.entry(&partition.leader).or_default().push(number);
+        for part in started.moment.parts() {
+            let (_, partition) = Section::of_part(part, moment.partitions.len());
+            by_leader.entry(&moment.partitions[partition as usize].leader).or_default().push(part);
         }
         let write = async {
             let of_leader = |(leader, partitions)| self.write_parts(started, moment, (leader, partitions), &*transfer);

@@ -17,6 +17,11 @@ pub enum Error {
     /// The number of partitions is not a power of two.
     #[error("the store has reported invalid partitions")]
     InvalidPartitions,
+    /// The members run a release without keyspaces.
+    #[error(
+        "the backup has keyspaces, and the store's release has none; upgrade the store first. Nothing was changed."
+    )]
+    StoreTooOld,
 }
 
 /// Carries an error of the store through a call of the repository, so that the caller receives the original.

@@ -18,6 +18,7 @@ pub mod archive;
 mod clocks;
 mod create;
 mod error;
+mod keyspaces;
 mod observer;
 pub mod restore;
 mod store;

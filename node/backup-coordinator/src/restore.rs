@@ -1,4 +1,4 @@
-//! Restores a point into an empty store, or some of its keys into a running store.
+//! Restores a point into an empty store, or one keyspace or some keys into a running store.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use annulus_backup::{Backup, Point, Repository, Surprise, Target, logical_bytes};
 use annulus_client::admin::Admin;
-use annulus_client::backup::{Restore, Stage};
+use annulus_client::backup::{LoadMode, Restore, Stage};
 use annulus_client::record::Record;
 use annulus_client::{Client, Condition, PutOptions, partition_of};
 use futures_util::TryStreamExt;
@@ -14,7 +14,9 @@ use futures_util::stream::iter;
 
 use crate::clocks::now_ms;
 use crate::error::{Error, StoreFailure};
-use crate::observer::{Event, Observer};
+pub use crate::keyspaces::Keyspace;
+use crate::keyspaces::{Loads, check_support};
+use crate::observer::{Event, Observer, Transfer};
 use crate::store::Store;
 
 /// Number of ordinary writes that each list of records sends at the same time.
@@ -117,17 +119,49 @@ pub async fn run(
     let continues = is_restore_of(&before, &point)
         && (before.stage == Stage::Loading || before.stage == Stage::Finished && before.bytes > 0);
     let id = if continues { before.id } else { point.id & !RUN_BITS | rand::random::<u64>() & RUN_BITS };
+    if point.keyspaces > 0 {
+        check_support(admin).await?;
+    }
     let restore = admin.begin_restore(id, point.time_ms).await?;
     if restore.stage == Stage::Finished {
         return Ok(Restored { point, surprises, bytes: restore.bytes, was_finished: true });
     }
     observer.notify(Event::Restoring { point: &point, is_resumed: continues });
-    load(repository, &point, admin, &restore, observer).await?;
+    let transfer = observer.start_transfer(point.backup.bytes);
+    transfer.skip(restore.bytes);
+    let loaded = load(repository, &point, admin, &restore, &*transfer).await;
+    loaded.inspect_err(|_| transfer.notify(Event::RestoreUnfinished))?;
+    drop(transfer);
     let bytes = admin.restore().await?.bytes;
     let (floor, unrecorded) = reserve_versions(repository, &point).await?;
     surprises.extend(unrecorded.inspect(|surprise| observer.notify(Event::Surprise(surprise))));
     admin.finish_restore(id, floor).await?;
     Ok(Restored { point, surprises, bytes, was_finished: false })
+}
+
+/// Restores one keyspace into a running store. Returns its new revision, and a surprise that the observer receives too.
+///
+/// A keyspace with the same name is an error, unless `replaces` is set. It then serves until the new one is complete.
+pub async fn restore_keyspace(
+    store: &Store,
+    (repository, point): (&Repository, &Point),
+    keyspace: Keyspace<'_>,
+    replaces: bool,
+    observer: &dyn Observer,
+) -> Result<(u64, Option<Surprise>), Error> {
+    check_support(&store.admin).await?;
+    let mode = if replaces { LoadMode::Replace } else { LoadMode::New };
+    let loads = Loads::begin(&store.admin, (rand::random(), mode), [keyspace]).await?;
+    let restore = async {
+        loads.send(repository, point, &*observer.start_transfer(keyspace.summary.bytes)).await?;
+        let (floor, unrecorded) = reserve_versions(repository, point).await?;
+        Ok((loads.finish(floor).await?, unrecorded.inspect(|surprise| observer.notify(Event::Surprise(surprise)))))
+    };
+    let result = restore.await;
+    if result.is_err() {
+        loads.cancel().await;
+    }
+    result
 }
 
 /// Returns a version that no earlier store has reached, and records it for later restores if the credentials allow that.
@@ -162,20 +196,26 @@ fn is_restore_of(restore: &Restore, point: &Point) -> bool {
     restore.time_ms == point.time_ms && restore.id & !RUN_BITS == point.id & !RUN_BITS
 }
 
-/// Sends the remaining steps.
+/// Sends the remaining steps of the keyspaces, and then those of the keys.
 async fn load(
     repository: &Repository,
     point: &Point,
     admin: &Admin,
     restore: &Restore,
-    observer: &dyn Observer,
+    transfer: &dyn Transfer,
 ) -> Result<(), Error> {
+    if restore.step == 0 {
+        let keyspaces = repository.keyspaces(point).await?;
+        let keyspaces = keyspaces.iter().map(|(origin, summary)| Keyspace { origin, summary, into: &origin.name });
+        let loads = Loads::begin(admin, (restore.id, LoadMode::Store), keyspaces).await?;
+        loads.send(repository, point, transfer).await?;
+        loads.finish(point.highest_version).await?;
+    }
     let leaders: BTreeMap<&String, Admin> =
         restore.leaders.iter().map(|leader| (leader, admin.preferring(leader))).collect();
     let partitions = u32::try_from(restore.leaders.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or(Error::InvalidPartitions)?;
-    let (transfer, failure) = (observer.start_transfer(point.backup.bytes), StoreFailure::default());
-    transfer.skip(restore.bytes);
+    let failure = StoreFailure::default();
     for step in restore.step..point.steps() {
         let send = async |records: Vec<Record>| {
             let Some(first) = records.first() else { return Ok(()) };
@@ -184,10 +224,7 @@ async fn load(
             transfer.add(records.iter().map(logical_bytes).sum());
             Ok(())
         };
-        if let Err(error) = repository.read_step(point, step, send).await {
-            transfer.notify(Event::RestoreUnfinished);
-            return Err(failure.or(error));
-        }
+        repository.read_step(point, step, send).await.map_err(|error| failure.or(error))?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus_api::problem::Kind;
-use annulus_backup::PartitionState;
+use annulus_backup::{PartitionState, Section};
 use annulus_client::admin::Admin;
 use annulus_client::backup::{Moment, RecordsRequest};
 use annulus_client::node::Nodes;
@@ -43,19 +43,26 @@ impl Store {
         self.admin.clone().with_deadline(self.timeout).create_moment(FIRST_LEASE).await
     }
 
-    /// Returns the pages of one partition of a moment, from its leader if possible.
+    /// Returns the pages of one part of a moment, from its leader if possible.
     pub(crate) fn pages(
         &self,
         moment: &Moment,
         since: Option<&Moment>,
-        partition: u32,
+        part: u32,
     ) -> impl Stream<Item = Result<Vec<Record>, Error>> + use<> {
+        let (section, partition) = Section::of_part(part, moment.partitions.len());
+        let has_keyspaces = moment.partitions[partition as usize].keyspaces > 0;
         let admin = self.admin.preferring(&moment.partitions[partition as usize].leader);
         let since = since.map(|since| since.id);
         let first = RecordsRequest { moment: moment.id, since, partition, from: String::new() };
-        try_unfold((admin, Some(first), Tally::default()), async |(admin, request, mut found)| {
+        try_unfold((admin, Some(first), Tally::default()), move |(admin, request, mut found)| async move {
             let Some(request) = request else { return Ok(None) };
-            let (records, next) = admin.verified_records(request, &mut found).await?;
+            let (records, next) = match section {
+                Section::Keyspaces => admin.keyspace_records(request).await?,
+                Section::Keys if has_keyspaces => admin.records_without_keyspaces(request, &mut found).await?,
+                // Older members know only this request.
+                Section::Keys => admin.verified_records(request, &mut found).await?,
+            };
             Ok(Some((records, (admin, next, found))))
         })
     }
@@ -75,6 +82,7 @@ pub(crate) fn describe(moment: &Moment) -> annulus_backup::Moment {
         clock_ms: partition.clock_ms,
         highest_version: partition.version,
         bytes: partition.bytes,
+        keyspaces: partition.keyspaces,
     });
     let (store, id) = (moment.cluster.to_string(), moment.id.to_string());
     annulus_backup::Moment { store, id, time_ms: moment.time_ms, partitions: partitions.collect() }

@@ -162,7 +162,7 @@ impl Repository {
             let mut indexes: BTreeSet<_> =
                 data.iter().map(|object| &object.name).filter(is_own_index).cloned().collect();
             if let Some(parent) = &started.parent {
-                indexes.extend((0..started.moment.partitions.len() as u32).map(|it| names::index(&parent.id, it)));
+                indexes.extend(started.moment.parts().map(|it| names::index(&parent.id, it)));
             }
             self.add_indexes(indexes, needed).await?;
         }

@@ -8,7 +8,9 @@ use crate::object::HEADER;
 use crate::storage::Storage;
 
 const MAGIC: &[u8; 8] = b"ANNULUSB";
-const VERSION: u32 = 1;
+/// The version of a repository until it gets its first keyspace.
+const FIRST_VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// The limit for the headers of all versions.
 pub(crate) const MAX_HEADER_BYTES: u64 = 4096;
 
@@ -58,12 +60,21 @@ pub(crate) fn sha256(pieces: &[&[u8]]) -> Hash {
 pub(crate) fn encode(key: Option<&[u8]>) -> Bytes {
     let salt: [u8; 32] = key.map_or([0; 32], |_| rand::random());
     let mut header = MAGIC.to_vec();
-    header.put_u32_le(VERSION);
+    header.put_u32_le(FIRST_VERSION);
     header.put_u8(key.is_some().into());
     header.put_slice(&salt);
     header.put_slice(&key.map_or(Keys(None), |key| Keys::derive(key, &salt)).check_value());
     header.extend(sha256(&[&header]));
     header.into()
+}
+
+/// Returns a checked header with the version for keyspaces, or `None` if it already has that version.
+pub(crate) fn with_keyspaces(header: &[u8]) -> Option<Bytes> {
+    let (content, _): (_, &Hash) = header.split_last_chunk()?;
+    let fields = content.strip_prefix(MAGIC)?.strip_prefix(&FIRST_VERSION.to_le_bytes())?;
+    let mut header = [&MAGIC[..], &VERSION.to_le_bytes(), fields].concat();
+    header.extend(sha256(&[&header]));
+    Some(header.into())
 }
 
 /// Checks a header and the user's key.

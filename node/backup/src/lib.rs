@@ -4,9 +4,10 @@
 //! `docs/backup-format.md` describes its objects.
 //!
 //! ```text
-//! backup    begin ─▶ write_part for each partition ─▶ finish
+//! backup    begin ─▶ write_part for each part ─▶ finish
 //! archive   write_mark 1, 2, 3 … after a backup of the same chain
 //! restore   resolve ─▶ read_step 0, 1, 2 …, or read_prefix
+//!           keyspaces ─▶ read_keyspace_step 0, 1, 2 …
 //! ```
 //!
 //! The futures need a Tokio runtime and are not `Send`. They hash and compress on the caller's thread.
@@ -23,6 +24,7 @@ mod catalog;
 mod chain;
 mod chunks;
 mod connect;
+mod counts;
 mod delete;
 mod error;
 mod failure;
@@ -49,15 +51,15 @@ mod url;
 mod verify;
 mod versions;
 
+pub use crate::counts::logical_bytes;
 pub use crate::error::Error;
 pub use crate::key_file::MIN_KEY_BYTES;
 pub use crate::location::Location;
 pub use crate::model::{
     Backup, Chain, ChainPosition, Damaged, Deleted, Finding, Found, Listing, Mark, Moment, Parent, Part,
-    PartitionState, Point, Started, Target, Verified,
+    PartitionState, Point, Section, Started, Target, Verified,
 };
 pub use crate::names::check_name;
-pub use crate::part::logical_bytes;
 pub use crate::repository::Repository;
 pub use crate::surprise::Surprise;
 pub use crate::time::format_time;

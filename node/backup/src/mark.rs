@@ -20,7 +20,7 @@ type Changes<'a> = Pin<&'a mut (dyn Stream<Item = Result<(u32, Vec<Record>), Err
 impl Repository {
     /// Writes the changes since the previous mark, and returns the size of the object.
     ///
-    /// `changes` returns pages of records with their partitions, and each key at most once. A failed mark may be
+    /// `changes` returns pages of records with the numbers of their parts, and each key at most once. A failed mark may be
     /// written again with a later moment. Of two marks with the same number, readers use the later one.
     pub async fn write_mark(
         &self,
@@ -36,6 +36,7 @@ impl Repository {
         if position.number == 0 {
             return Err(Error::Invalid("the first mark of a chain has the number 1, not 0".into()));
         }
+        self.raise_version(moment).await?;
         let codec = self.codec(names::mark(&position.chain, position.number, moment.time_ms));
         let mut upload = Upload::new(self.storage.clone(), codec.name.clone());
         let result = write_frames(&codec, &mut upload, moment, changes).await;
@@ -53,7 +54,7 @@ async fn write_frames(
     upload.write(&codec.encode_json(moment)).await?;
     let mut frame = Vec::new();
     while let Some((partition, records)) = changes.try_next().await? {
-        if partition as usize >= moment.partitions.len() {
+        if !is_part(moment, partition) {
             return Err(Error::Invalid(format!("the moment {} has no partition {partition}", moment.id)));
         }
         let mut records = records.iter().peekable();
@@ -78,6 +79,11 @@ async fn write_frames(
     // An empty frame is the end, so that a reader detects a truncated mark.
     upload.write(&codec.encode(upload.bytes(), &[])).await?;
     upload.finish().await
+}
+
+/// A partition without keyspaces can also have changes of keyspaces: the deletion of its last one.
+fn is_part(moment: &Moment, part: u32) -> bool {
+    (part as usize) < 2 * moment.partitions.len()
 }
 
 /// A stored mark that is being read.
@@ -105,7 +111,7 @@ impl MarkReader {
         Ok(Self { moment, reader, frame: Bytes::new() })
     }
 
-    /// Returns the next changes with their partition. The caller stops at the first `None`.
+    /// Returns the next changes with the number of their part. The caller stops at the first `None`.
     pub(crate) async fn next(&mut self) -> Result<Option<(u32, Vec<Record>)>, Error> {
         if self.frame.is_empty() {
             self.frame = self.reader.next().await?;
@@ -117,7 +123,7 @@ impl MarkReader {
     }
 
     fn read_group(&mut self) -> Option<(u32, Vec<Record>)> {
-        let partition = self.frame.try_get_u32_le().ok().filter(|it| (*it as usize) < self.moment.partitions.len())?;
+        let partition = self.frame.try_get_u32_le().ok().filter(|it| is_part(&self.moment, *it))?;
         let length = Some(self.frame.try_get_u32_le().ok()? as usize).filter(|it| *it <= self.frame.len())?;
         Some((partition, record::decode(self.frame.split_to(length)).ok()?))
     }

@@ -17,6 +17,19 @@ pub struct Moment {
 }
 
 impl Moment {
+    /// Returns the numbers of the parts of a backup, in order. With `n` partitions, part `p` has the keys of partition `p`,
+    /// and part `n + p` its keyspaces. That part exists only if the partition has keyspaces.
+    pub fn parts(&self) -> impl Iterator<Item = u32> {
+        let count = self.partitions.len() as u32;
+        let of_keyspaces = (count..).zip(&self.partitions).filter(|(_, partition)| partition.keyspaces > 0);
+        (0..count).chain(of_keyspaces.map(|(part, _)| part))
+    }
+
+    /// Returns the number of keyspaces.
+    pub fn keyspaces(&self) -> u64 {
+        self.partitions.iter().map(|partition| u64::from(partition.keyspaces)).sum()
+    }
+
     /// Returns a value that orders the moments of one store without a clock. Each moment raises the version of every
     /// partition.
     pub(crate) fn order(&self) -> (u128, u64) {
@@ -32,6 +45,25 @@ pub struct PartitionState {
     pub highest_version: u64,
     /// Size of the keys and values, for reports of progress.
     pub bytes: u64,
+    /// Number of keyspaces.
+    #[serde(default)]
+    pub keyspaces: u32,
+}
+
+/// The kind of records in a part, or in a group of a mark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Section {
+    #[default]
+    Keys,
+    /// See [`annulus_types::keyspace_record`].
+    Keyspaces,
+}
+
+impl Section {
+    /// Returns the section and the partition of a part, in a store with this number of partitions.
+    pub fn of_part(part: u32, partitions: usize) -> (Self, u32) {
+        part.checked_sub(partitions as u32).map_or((Self::Keys, part), |partition| (Self::Keyspaces, partition))
+    }
 }
 
 /// A place in a chain of marks. A backup with this position has the same moment as the mark with this number.
@@ -61,9 +93,10 @@ pub struct Parent {
     pub id: String,
 }
 
-/// The stored records of one partition.
+/// The stored keys of one partition, or its keyspaces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
+    /// The number of the part: see [`Moment::parts`].
     pub partition: u32,
     pub keys: u64,
     /// Size of the keys and values.
@@ -156,6 +189,8 @@ pub struct Point {
     pub id: u64,
     /// The clock of each partition at this point.
     pub clocks_ms: Vec<u64>,
+    /// Number of keyspaces at this point.
+    pub keyspaces: u64,
 }
 
 /// The amount of data that was checked, and its damage. Keys and bytes include the changes in marks.

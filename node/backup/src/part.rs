@@ -13,11 +13,12 @@ use annulus_types::key::Key;
 use annulus_types::record::Record;
 use futures_util::{Stream, TryStreamExt};
 
+use crate::counts::Counts;
 use crate::error::Error;
 use crate::frame::Codec;
 use crate::header::Hash;
 use crate::index::{Builder, Index, MAX_PREFIX_BYTES, Pack, Place};
-use crate::model::{Part, Started};
+use crate::model::{Moment, Part, Section, Started};
 use crate::names;
 use crate::repository::Repository;
 use crate::upload::Upload;
@@ -39,7 +40,7 @@ impl Repository {
         Ok(index.map(|index| index.part(&started.id, partition)))
     }
 
-    /// Writes all records of a partition, which `pages` returns in key order.
+    /// Writes all records of one of [`Moment::parts`]. `pages` returns keys in their order, and keyspaces in any fixed order.
     ///
     /// Attempts may be repeated and may overlap. All of them return the part of the attempt that finished first.
     pub async fn write_part(
@@ -52,7 +53,7 @@ impl Repository {
     }
 
     async fn write_pages(&self, started: &Started, partition: u32, pages: Pages<'_>) -> Result<Part, Error> {
-        if partition as usize >= started.moment.partitions.len() {
+        if !started.moment.parts().any(|part| part == partition) {
             return Err(Error::Invalid(format!("the backup `{}` has no partition {partition}", started.name)));
         }
         let parent = match self.reusable_chunks(started, partition).await {
@@ -64,7 +65,7 @@ impl Repository {
         };
         let mut writer =
             Writer { repository: self, id: &started.id, partition, parent, index: Builder::default(), pack: None };
-        if let Err(error) = writer.write(pages).await {
+        if let Err(error) = writer.write(&started.moment, pages).await {
             if let Some(pack) = &mut writer.pack {
                 pack.upload.abort().await;
             }
@@ -129,7 +130,8 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    async fn write(&mut self, mut pages: Pages<'_>) -> Result<(), Error> {
+    async fn write(&mut self, moment: &Moment, mut pages: Pages<'_>) -> Result<(), Error> {
+        let ((section, _), mut counts) = (Section::of_part(self.partition, moment.partitions.len()), Counts::default());
         let (mut chunk, mut prefix) = (Vec::new(), Vec::new());
         let mut previous: Option<Key> = None;
         while let Some(page) = pages.try_next().await? {
@@ -144,16 +146,17 @@ impl Writer<'_> {
                 }
                 prefix.truncate(prefix.iter().zip(key.iter()).take_while(|(a, b)| a == b).count());
                 record.write(&mut chunk);
-                self.index.summary.keys += 1;
-                self.index.summary.bytes += logical_bytes(&record);
+                counts.add(section, &record);
                 if is_boundary(key, chunk.len() - start, chunk.len()) {
                     self.add_chunk(&chunk, &prefix).await?;
                     chunk.clear();
                 }
-                previous = Some(record.key);
+                previous = (section == Section::Keys).then_some(record.key);
             }
             tokio::task::yield_now().await;
         }
+        counts.check(moment, self.partition).map_err(Error::Store)?;
+        (self.index.summary.keys, self.index.summary.bytes) = (counts.keys, counts.bytes);
         if !chunk.is_empty() {
             self.add_chunk(&chunk, &prefix).await?;
         }
@@ -205,11 +208,6 @@ impl Writer<'_> {
         self.pack = None;
         Ok(())
     }
-}
-
-/// Returns the size of a record's key and value.
-pub fn logical_bytes(record: &Record) -> u64 {
-    (record.key.bytes().len() + record.content.as_ref().map_or(0, |content| content.value.len())) as u64
 }
 
 /// Returns the number of the new pack.

@@ -11,8 +11,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::Mutex;
 
 use crate::error::Error;
 use crate::frame::{Codec, Reader};
@@ -30,6 +32,8 @@ const DESCRIPTION_READ_BYTES: u64 = 1024 * 1024;
 pub struct Repository {
     pub(crate) storage: Arc<Storage>,
     pub(crate) keys: Arc<Keys>,
+    /// The header that must be stored before the first keyspace.
+    newer_header: Arc<Mutex<Option<Bytes>>>,
 }
 
 impl fmt::Debug for Repository {
@@ -73,7 +77,23 @@ impl Repository {
             // A server that ignores ranges would accept a backup that can't be restored.
             storage.size(HEADER).await?;
         }
-        Ok(Self { keys: Arc::new(keys), storage: Arc::new(storage) })
+        let newer_header = Arc::new(Mutex::new(header::with_keyspaces(&stored)));
+        Ok(Self { keys: Arc::new(keys), storage: Arc::new(storage), newer_header })
+    }
+
+    /// Raises the format version if the moment has keyspaces, so that older releases ask for a newer one.
+    ///
+    /// Some credentials can't replace an object. Older releases then report the parts of keyspaces as damage.
+    pub(crate) async fn raise_version(&self, moment: &Moment) -> Result<(), Error> {
+        let mut newer_header = self.newer_header.lock().await;
+        let Some(header) = newer_header.clone().filter(|_| moment.keyspaces() > 0) else { return Ok(()) };
+        match self.storage.put(HEADER, header).await {
+            Err(error) if error.is_temporary() => return Err(error),
+            Err(error) => tracing::warn!(%error, "the header keeps its format version"),
+            Ok(()) => {}
+        }
+        *newer_header = None;
+        Ok(())
     }
 
     /// Returns the time on the clock of the bucket's server. A folder has none.
@@ -111,6 +131,7 @@ impl Repository {
     async fn new_start(&self, name: &str, moment: Moment, chain: Option<ChainPosition>) -> Result<Started, Error> {
         check_name(name)?;
         chain.iter().try_for_each(|position| check_name(&position.chain))?;
+        self.raise_version(&moment).await?;
         let is_parent = |backup: &Backup| {
             backup.moment.store == moment.store && backup.moment.partitions.len() == moment.partitions.len()
         };
@@ -119,11 +140,11 @@ impl Repository {
         Ok(Started { name: name.to_owned(), id: names::random_id(), moment, chain, parent })
     }
 
-    /// Completes a backup. `parts` has one part for each partition, in any order. The call may be repeated.
+    /// Completes a backup. `parts` has each of [`Moment::parts`], in any order. The call may be repeated.
     pub async fn finish(&self, started: &Started, mut parts: Vec<Part>) -> Result<Backup, Error> {
         let Started { name, id, moment, chain, .. } = started.clone();
         parts.sort_unstable_by_key(|part| part.partition);
-        if !parts.iter().map(|part| part.partition as usize).eq(0..moment.partitions.len()) {
+        if !parts.iter().map(|part| part.partition).eq(moment.parts()) {
             return Err(Error::Invalid(format!("the backup `{name}` needs exactly one part for each partition")));
         }
         let objects = self.storage.list(&format!("{DATA}/{id}")).await?;
@@ -165,7 +186,9 @@ impl Repository {
     pub(crate) async fn read_manifest(&self, started: &Started) -> Result<Option<Backup>, Error> {
         let name = names::manifest(&started.name, &started.id);
         let Some(backup) = self.read_description::<Backup>(name.clone()).await? else { return Ok(None) };
-        if !backup.parts.iter().map(|part| part.partition as usize).eq(0..backup.moment.partitions.len()) {
+        // An older release that completes this backup omits the keyspaces from the manifest, so the start counts too.
+        let has_parts = |moment: &Moment| backup.parts.iter().map(|part| part.partition).eq(moment.parts());
+        if !has_parts(&backup.moment) || !has_parts(&started.moment) {
             return Err(self.storage.damaged(&name, "it does not have one part for each partition"));
         }
         Ok(Some(backup))

@@ -134,7 +134,7 @@ impl Repository {
     async fn point(&self, backup: Backup, marks: Vec<Mark>) -> Result<Point, Error> {
         let mut moment = backup.moment.clone();
         if let (Some(position), Some(last)) = (&backup.chain, marks.last()) {
-            moment = MarkReader::open(self, &position.chain, *last, Some(backup.parts.len())).await?.moment;
+            moment = MarkReader::open(self, &position.chain, *last, Some(backup.moment.partitions.len())).await?.moment;
         }
         let number = marks.last().map_or(0, |mark| mark.number);
         let hash = sha256(&[backup.id.as_bytes(), &number.to_le_bytes(), &moment.time_ms.to_le_bytes()]);
@@ -144,6 +144,7 @@ impl Repository {
             highest_version: partitions.map(|partition| partition.highest_version).max().unwrap_or(0),
             id: u64::from_le_bytes(*hash.first_chunk().expect("a hash has 32 bytes")),
             clocks_ms: moment.partitions.iter().map(|partition| partition.clock_ms).collect(),
+            keyspaces: moment.keyspaces(),
             backup,
             marks,
         })

@@ -9,9 +9,11 @@
 //! Marks are read from the newest to the oldest. So the first change of a key is its final state, and only the hashes
 //! of the keys stay in memory.
 
-use std::collections::HashSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
 use std::pin::pin;
 
+use annulus_types::keyspace_record::{Entry, Origin, SUMMARY_PREFIX, Summary};
 use annulus_types::record::{self, LIST_BYTES, Record};
 use futures_util::future::{LocalBoxFuture, try_join};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -20,7 +22,8 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::error::Error;
 use crate::header::sha256;
 use crate::mark::MarkReader;
-use crate::model::{Backup, Mark, Part, Point};
+use crate::model::{Backup, Mark, Part, Point, Section};
+use crate::names;
 use crate::repository::Repository;
 use crate::storage::PARALLEL_REQUESTS;
 
@@ -38,26 +41,48 @@ type Sink<'a> = &'a dyn Fn(Vec<Record>) -> LocalBoxFuture<'a, Result<(), Error>>
 /// The records that one call reads.
 #[derive(Clone, Copy, Default)]
 struct Selection<'a> {
+    section: Section,
     parts: &'a [Part],
     marks: &'a [Mark],
     prefix: &'a [u8],
     skips_deletions: bool,
 }
 
+impl Backup {
+    fn parts_of(&self, section: Section) -> &[Part] {
+        let (keys, keyspaces) = self.parts.split_at(self.moment.partitions.len());
+        if section == Section::Keys { keys } else { keyspaces }
+    }
+}
+
 impl Point {
     /// Returns the number of steps of a restore.
     pub fn steps(&self) -> u64 {
-        self.selections().len() as u64
+        self.selections(Section::Keys).len() as u64
+    }
+
+    /// Returns the number of steps that restore keyspaces.
+    pub fn keyspace_steps(&self) -> u64 {
+        self.selections(Section::Keyspaces).len() as u64
+    }
+
+    fn step(&self, section: Section, step: u64) -> Option<Selection<'_>> {
+        self.selections(section).get(usize::try_from(step).ok()?).copied()
+    }
+
+    /// Selects the final state of each existing record with a prefix.
+    fn final_state<'a>(&'a self, section: Section, prefix: &'a [u8]) -> Selection<'a> {
+        Selection { section, parts: self.backup.parts_of(section), marks: &self.marks, prefix, skips_deletions: true }
     }
 
     /// A restore that is resumed by another release depends on these steps, so their sizes must not change.
-    fn selections(&self) -> Vec<Selection<'_>> {
+    fn selections(&self, section: Section) -> Vec<Selection<'_>> {
         let (mut steps, mut bytes) = (Vec::new(), 0);
-        let groups = self.backup.parts.split_inclusive(|part| {
+        let groups = self.backup.parts_of(section).split_inclusive(|part| {
             bytes = if bytes >= STEP_PART_BYTES { part.bytes } else { bytes.saturating_add(part.bytes) };
             bytes >= STEP_PART_BYTES
         });
-        steps.extend(groups.map(|parts| Selection { parts, ..Selection::default() }));
+        steps.extend(groups.map(|parts| Selection { section, parts, ..Selection::default() }));
         let mut rest = &self.marks[..];
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -66,7 +91,7 @@ impl Point {
                 bytes <= STEP_MARK_BYTES
             };
             let (marks, later) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-            steps.push(Selection { marks, ..Selection::default() });
+            steps.push(Selection { section, marks, ..Selection::default() });
             rest = later;
         }
         steps
@@ -84,8 +109,7 @@ impl Repository {
         step: u64,
         sink: impl AsyncFn(Vec<Record>) -> Result<(), Error>,
     ) -> Result<bool, Error> {
-        let selection = usize::try_from(step).ok().and_then(|step| point.selections().get(step).copied());
-        let Some(selection) = selection else { return Ok(false) };
+        let Some(selection) = point.step(Section::Keys, step) else { return Ok(false) };
         self.read(point, selection, &|list| sink(list).boxed_local()).await.map(|()| true)
     }
 
@@ -98,13 +122,66 @@ impl Repository {
         prefix: &[u8],
         sink: impl AsyncFn(Vec<Record>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let selection = Selection { parts: &point.backup.parts, marks: &point.marks, prefix, skips_deletions: true };
+        let selection = point.final_state(Section::Keys, prefix);
         self.read(point, selection, &|list| sink(list).boxed_local()).await
+    }
+
+    /// Returns the keyspaces that exist at a point. This reads all marks of the point.
+    pub async fn keyspaces(&self, point: &Point) -> Result<BTreeMap<Origin, Summary>, Error> {
+        let found = RefCell::new(BTreeMap::new());
+        let add = async |records: Vec<Record>| {
+            for record in records {
+                if let Ok((origin, Entry::Summary(Some(summary)))) = Entry::decode(&record) {
+                    found.borrow_mut().insert(origin, summary);
+                }
+            }
+            Ok(())
+        };
+        if point.keyspaces > 0 {
+            self.read(point, point.final_state(Section::Keyspaces, SUMMARY_PREFIX), &|list| add(list).boxed_local())
+                .await?;
+        }
+        if found.borrow().len() as u64 != point.keyspaces {
+            let manifest = names::manifest(&point.backup.name, &point.backup.id);
+            return Err(self
+                .storage
+                .damaged(&manifest, "the backup and its marks do not have the keyspaces of their moment"));
+        }
+        Ok(found.take())
+    }
+
+    /// Like [`Self::read_step`], but sends the rows of one keyspace, or of all. Each call of the sink has one origin.
+    ///
+    /// The caller must skip the origins that [`Self::keyspaces`] does not return, because they were deleted later.
+    pub async fn read_keyspace_step(
+        &self,
+        point: &Point,
+        step: u64,
+        only: Option<&Origin>,
+        sink: impl AsyncFn(Origin, Vec<Record>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let Some(selection) = point.step(Section::Keyspaces, step) else { return Ok(()) };
+        let send = async |records: Vec<Record>| {
+            let mut lists = BTreeMap::<Origin, Vec<Record>>::new();
+            for record in records {
+                let manifest = || names::manifest(&point.backup.name, &point.backup.id);
+                let invalid = |_| self.storage.damaged(&manifest(), "the backup or its marks have an invalid record");
+                if let (origin, Entry::Row(_)) = Entry::decode(&record).map_err(invalid)? {
+                    lists.entry(origin).or_default().push(record);
+                }
+            }
+            for (origin, rows) in lists {
+                sink(origin, rows).await?;
+            }
+            Ok(())
+        };
+        let prefix = only.map(Origin::prefix).unwrap_or_default();
+        self.read(point, Selection { prefix: &prefix, ..selection }, &|list| send(list).boxed_local()).await
     }
 
     /// Returns whether a backup has a key with this prefix.
     pub async fn has_prefix(&self, backup: &Backup, prefix: &[u8]) -> Result<bool, Error> {
-        let mut chunks = self.chunks(&backup.id, &backup.parts, prefix);
+        let mut chunks = self.chunks(&backup.id, backup.parts_of(Section::Keys), prefix);
         while let Some(chunk) = chunks.try_next().await? {
             if chunk.records.iter().any(|record| record.key.bytes().starts_with(prefix)) {
                 return Ok(true);
@@ -130,7 +207,7 @@ impl Repository {
     }
 
     async fn produce(&self, point: &Point, selection: Selection<'_>, mut lists: Lists<'_>) -> Result<(), Error> {
-        let Selection { parts, marks, prefix, skips_deletions } = selection;
+        let Selection { section, parts, marks, prefix, skips_deletions } = selection;
         let has_prefix = |record: &Record| record.key.bytes().starts_with(prefix);
         let chain = point.backup.chain.as_ref().map_or("", |position| &position.chain);
         let mut changed = HashSet::new();
@@ -139,6 +216,9 @@ impl Repository {
         while let Some((position, reader)) = readers.next().await {
             let (mut reader, is_last) = (reader?, position + 1 == marks.len() && parts.is_empty());
             while let Some((partition, records)) = reader.next().await? {
+                if Section::of_part(partition, point.clocks_ms.len()).0 != section {
+                    continue;
+                }
                 for record in records.into_iter().filter(has_prefix) {
                     let is_final =
                         if is_last { !contains(&changed, &record) } else { changed.insert(key_hash(&record)) };
@@ -172,7 +252,8 @@ struct Lists<'a> {
 }
 
 impl Lists<'_> {
-    async fn push(&mut self, partition: u32, mut record: Record) {
+    async fn push(&mut self, part: u32, mut record: Record) {
+        let (_, partition) = Section::of_part(part, self.clocks_ms.len());
         if let Some(deadline_ms) = record.content.as_mut().and_then(|content| content.deadline_ms.as_mut()) {
             *deadline_ms = deadline_ms.saturating_sub(self.clocks_ms[partition as usize]).max(1);
         }

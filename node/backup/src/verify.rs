@@ -2,18 +2,18 @@
 //!
 //! A deletion may run at the same time. Objects that it has removed are no damage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_types::record::Record;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::chain;
+use crate::counts::Counts;
 use crate::error::Error;
 use crate::index::{Index, Pack};
 use crate::mark::MarkReader;
-use crate::model::{Backup, Finding, Mark, Part, Verified};
+use crate::model::{Backup, Finding, Mark, Moment, Part, Section, Verified};
 use crate::names::{self, MARKS};
-use crate::part::logical_bytes;
 use crate::repository::Repository;
 use crate::storage::PARALLEL_REQUESTS;
 
@@ -77,11 +77,12 @@ impl Verifier<'_> {
 
     async fn check_mark(&mut self, chain: &str, mark: Mark, reader: Result<MarkReader, Error>) -> Result<(), Error> {
         let read = async {
-            let mut reader = reader?;
-            while let Some((_, records)) = reader.next().await? {
-                self.verified.keys += records.len() as u64;
-                self.verified.bytes += self.report(&records);
+            let (mut reader, mut counts) = (reader?, Counts::default());
+            while let Some((part, records)) = reader.next().await? {
+                self.count(&mut counts, (&reader.moment, part), &records);
             }
+            self.verified.keys += counts.keys;
+            self.verified.bytes += counts.bytes;
             Ok(())
         };
         match unreadable(read.await)? {
@@ -124,18 +125,21 @@ impl Verifier<'_> {
     }
 
     async fn check_chunks(&self, backup: &Backup, parts: &[Part]) -> Result<(), Error> {
-        let mut counts = vec![(0, 0); backup.parts.len()];
+        let mut counts = BTreeMap::<u32, Counts>::new();
         let mut chunks = self.repository.chunks(&backup.id, parts, b"");
         while let Some(chunk) = chunks.try_next().await? {
-            let (keys, bytes) = &mut counts[chunk.partition as usize];
-            *keys += chunk.records.len() as u64;
-            *bytes += self.report(&chunk.records);
+            self.count(counts.entry(chunk.partition).or_default(), (&backup.moment, chunk.partition), &chunk.records);
         }
-        let Some(part) = parts.iter().find(|part| (part.keys, part.bytes) != counts[part.partition as usize]) else {
-            return Ok(());
-        };
-        let index = names::index(&backup.id, part.partition);
-        Err(self.repository.storage.damaged(&index, "its counts differ from those of its chunks"))
+        for part in parts {
+            let found = counts.remove(&part.partition).unwrap_or_default();
+            if (part.keys, part.bytes) != (found.keys, found.bytes)
+                || found.check(&backup.moment, part.partition).is_err()
+            {
+                let index = names::index(&backup.id, part.partition);
+                return Err(self.repository.storage.damaged(&index, "its counts differ from those of its chunks"));
+            }
+        }
+        Ok(())
     }
 
     async fn is_deleted(&self, object: &str) -> bool {
@@ -154,11 +158,11 @@ impl Verifier<'_> {
         }
     }
 
-    /// Reports the progress, and returns the size of the keys and values.
-    fn report(&self, records: &[Record]) -> u64 {
-        let bytes = records.iter().map(logical_bytes).sum();
-        (self.progress)(bytes);
-        bytes
+    /// Counts records of a part, and reports the progress.
+    fn count(&self, counts: &mut Counts, (moment, part): (&Moment, u32), records: &[Record]) {
+        let ((section, _), before) = (Section::of_part(part, moment.partitions.len()), counts.bytes);
+        records.iter().for_each(|record| counts.add(section, record));
+        (self.progress)(counts.bytes - before);
     }
 }
 

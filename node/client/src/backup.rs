@@ -6,16 +6,17 @@ use annulus_api::backup::{self as api, Keep, MomentList, RestoreBegin, RestoreFi
 use annulus_api::header::{NEXT, TALLY};
 use annulus_api::route::Route;
 use annulus_types::id::{ClusterId, MomentId};
+use annulus_types::keyspace::Name;
 use annulus_types::record::{self, Record};
 use annulus_types::tally::Tally;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use http::{HeaderValue, Method, StatusCode, header};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::admin::{Admin, read};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, invalid};
 use crate::options::millis;
 use crate::request::json;
 use crate::verdict::Safety;
@@ -44,8 +45,13 @@ impl Moment {
             let reason = "cannot parse the response: it lacks `cluster` or `partitions`".to_owned();
             return Err(Error::OutcomeUnknown { reason });
         };
-        let partition =
-            |api::MomentPartition { clock_ms, version, bytes, leader }| Partition { clock_ms, version, bytes, leader };
+        let partition = |api::MomentPartition { clock_ms, version, bytes, leader, keyspaces }| Partition {
+            clock_ms,
+            version,
+            bytes,
+            leader,
+            keyspaces: keyspaces.unwrap_or_default(),
+        };
         Ok(Self {
             id: body.id.0,
             cluster: cluster.0,
@@ -67,6 +73,9 @@ pub struct Partition {
     pub bytes: u64,
     /// Admin address of its leader.
     pub leader: String,
+    /// Number of its keyspaces.
+    #[serde(default)]
+    pub keyspaces: u32,
 }
 
 /// A request for one page of a partition's keys.
@@ -130,6 +139,35 @@ pub enum Stage {
     Finished,
 }
 
+/// The effect of a restored keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LoadMode {
+    /// The load fails if a keyspace has this name.
+    New,
+    /// The keyspace with this name serves until the load is finished, and is then replaced.
+    Replace,
+    /// The keyspace is a part of the store's unfinished restore.
+    Store,
+}
+
+/// A keyspace that is being restored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyspaceLoad {
+    pub id: u64,
+    /// The step at which the load continues; `u64::MAX` if all rows are loaded and verified.
+    pub step: u64,
+    /// The revision of the keyspace, if it serves clients.
+    pub revision: Option<u64>,
+}
+
+impl KeyspaceLoad {
+    fn from_body(api::KeyspaceLoad { id, step, revision }: api::KeyspaceLoad) -> Self {
+        Self { id, step, revision }
+    }
+}
+
 impl Admin {
     /// Creates a moment that the store keeps for `keep`.
     pub async fn create_moment(&self, keep: Duration) -> Result<Moment> {
@@ -159,8 +197,12 @@ impl Admin {
     }
 
     /// Returns a page, which can be empty, and the request for the next one.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Conflict`] if the partition has keyspaces. Use [`Admin::records_without_keyspaces`] for it.
     pub async fn records(&self, request: RecordsRequest) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
-        self.page(request).await.map(|(records, next, _)| (records, next))
+        self.page(request, "").await.map(|(records, next, _)| (records, next))
     }
 
     /// Like [`Admin::records`], but proves that the pages of a whole partition are complete. Pass the same `found`, at first
@@ -170,19 +212,54 @@ impl Admin {
         request: RecordsRequest,
         found: &mut Tally,
     ) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
+        self.verified_page(request, "", found).await
+    }
+
+    /// Like [`Admin::verified_records`], for a partition with keyspaces. A backup must also read [`Admin::keyspace_records`].
+    pub async fn records_without_keyspaces(
+        &self,
+        request: RecordsRequest,
+        found: &mut Tally,
+    ) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
+        self.verified_page(request, "&skip_keyspaces=true", found).await
+    }
+
+    /// Returns a page of a partition's keyspaces, and the request for the next one. `docs/backup-format.md` describes the records.
+    pub async fn keyspace_records(&self, request: RecordsRequest) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
+        let RecordsRequest { moment, since, partition, from } = request;
+        let path = Route::AdminKeyspaceRecords.path_with(moment);
+        let earlier = since.map(|since| format!("&since={since}")).unwrap_or_default();
+        let mut body = self.post_bytes(&format!("{path}?partition={partition}{earlier}"), from.into()).await?;
+        let length = body.try_get_u32_le().map_err(unexpected)? as usize;
+        let from = body.get(..length).and_then(|from| String::from_utf8(from.to_vec()).ok());
+        let from = from.ok_or_else(|| unexpected("the start of the next page is invalid"))?;
+        let next = (length > 0).then_some(RecordsRequest { moment, since, partition, from });
+        Ok((record::decode(body.slice(length..)).map_err(unexpected)?, next))
+    }
+
+    async fn verified_page(
+        &self,
+        request: RecordsRequest,
+        options: &str,
+        found: &mut Tally,
+    ) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
         let partition = request.partition;
-        let (records, next, expected) = self.page(request).await?;
+        let (records, next, expected) = self.page(request, options).await?;
         *found += Tally::of_records(&records);
         let verified = expected.map_or(Ok(()), |expected| found.verify(expected));
         verified.map_err(|error| unexpected(format!("partition {partition}: {error}")))?;
         Ok((records, next))
     }
 
-    async fn page(&self, request: RecordsRequest) -> Result<(Vec<Record>, Option<RecordsRequest>, Option<Tally>)> {
+    async fn page(
+        &self,
+        request: RecordsRequest,
+        options: &str,
+    ) -> Result<(Vec<Record>, Option<RecordsRequest>, Option<Tally>)> {
         let RecordsRequest { moment, since, partition, from } = &request;
         let since = since.map(|since| format!("&since={since}")).unwrap_or_default();
         let path = Route::AdminRecords.path_with(moment);
-        let path = format!("{path}?partition={partition}&from={from}{since}&{TIMEOUT}");
+        let path = format!("{path}?partition={partition}&from={from}{since}{options}&{TIMEOUT}");
         let reply = self.run(self.message(Method::GET, &path, Bytes::new())?, Safety::Read).await?;
         let next = reply.headers.get(NEXT).map(HeaderValue::to_str).transpose().map_err(unexpected)?;
         let next = next.map(|from| RecordsRequest { from: from.to_owned(), ..request });
@@ -223,11 +300,61 @@ impl Admin {
 
     /// Writes records of a restore. All records of earlier steps must be written, and a step has each key at most once.
     pub async fn restore_keys(&self, id: u64, step: u64, records: &[Record]) -> Result<()> {
-        let path = format!("{}?id={id}&step={step}&{TIMEOUT}", Route::AdminRestoreKeys.path());
-        let mut message = self.message(Method::POST, &path, Bytes::new())?;
+        let path = format!("{}?id={id}&step={step}", Route::AdminRestoreKeys.path());
+        self.post_bytes(&path, record::encode(records)).await.map(drop)
+    }
+
+    /// Starts to load a keyspace, or returns the load that was started with the same `restore`. That is the id of the store's
+    /// restore, or else a random number. Except in [`LoadMode::Store`], a load is removed ten minutes after its last request.
+    pub async fn begin_keyspace_load(
+        &self,
+        name: &str,
+        restore: u64,
+        mode: LoadMode,
+        quota_bytes: u64,
+        history: Duration,
+    ) -> Result<KeyspaceLoad> {
+        let mode = match mode {
+            LoadMode::New => api::LoadMode::New,
+            LoadMode::Replace => api::LoadMode::Replace,
+            LoadMode::Store => api::LoadMode::Store,
+        };
+        let body = json(&api::KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms: millis(history) });
+        self.repeat(Method::PUT, &load_path(name)?, body).await.map(KeyspaceLoad::from_body)
+    }
+
+    /// Writes keys and leases into the load with this id. The rules of [`Admin::restore_keys`] apply.
+    pub async fn load_keyspace_rows(&self, name: &str, id: u64, step: u64, rows: &[Record]) -> Result<()> {
+        let path = format!("{}?keyspace={}&id={id}&step={step}", Route::AdminRestoreKeys.path(), keyspace_name(name)?);
+        self.post_bytes(&path, record::encode(rows)).await.map(drop)
+    }
+
+    /// Verifies a load against the tally of its backup. Except in [`LoadMode::Store`], the keyspace then serves, with a revision
+    /// far above `highest_version`.
+    pub async fn finish_keyspace_load(
+        &self,
+        name: &str,
+        id: u64,
+        tally: Tally,
+        highest_version: u64,
+    ) -> Result<KeyspaceLoad> {
+        let body = json(&api::KeyspaceLoadFinish { id, tally: tally.to_string(), highest_version });
+        let message = self.message(Method::POST, &format!("{}?{TIMEOUT}", load_path(name)?), body)?;
+        read(&self.run(message, Safety::Idempotent).await?).map(KeyspaceLoad::from_body)
+    }
+
+    /// Removes the load with this id, if it is unfinished.
+    pub async fn cancel_keyspace_load(&self, name: &str, id: u64) -> Result<()> {
+        let path = format!("{}?id={id}&{TIMEOUT}", load_path(name)?);
+        self.run(self.message(Method::DELETE, &path, Bytes::new())?, Safety::Read).await.map(drop)
+    }
+
+    /// Sends a binary body to a path that has a query. Returns the body of the response.
+    async fn post_bytes(&self, path: &str, body: Bytes) -> Result<Bytes> {
+        let mut message = self.message(Method::POST, &format!("{path}&{TIMEOUT}"), Bytes::new())?;
         message.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-        message.body = record::encode(records);
-        self.run(message, Safety::Read).await.map(drop)
+        message.body = body;
+        Ok(self.run(message, Safety::Read).await?.body)
     }
 
     /// Finishes a restore. New versions and tokens are far above `highest_version`.
@@ -245,6 +372,14 @@ impl Admin {
     async fn repeat<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T> {
         read(&self.run(self.message(method, &format!("{path}?{TIMEOUT}"), body)?, Safety::Read).await?)
     }
+}
+
+fn keyspace_name(name: &str) -> Result<Name> {
+    name.parse::<Name>().map_err(|error| invalid("keyspace", name, &error.to_string()))
+}
+
+fn load_path(name: &str) -> Result<String> {
+    Ok(Route::AdminRestoreKeyspace.path_with(keyspace_name(name)?))
 }
 
 fn unexpected(error: impl ToString) -> Error {

@@ -5,6 +5,7 @@
 pub mod id;
 pub mod key;
 pub mod keyspace;
+pub mod keyspace_record;
 pub mod lock;
 pub mod member;
 pub mod quantity;

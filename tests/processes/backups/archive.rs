@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::scene::{Storage, WAIT_LIMIT, balance, client, content, fill, finish, store};
 
 /// Waits until the archive has a point after the current time. Returns the time of that point.
-async fn next_point(storage: &Storage) -> String {
+pub(super) async fn next_point(storage: &Storage) -> String {
     let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
     until("the archive has a new point", WAIT_LIMIT, async || {
         let listed = finish(&mut storage.spawn(None, "list URL --key-file key -o json")).text;

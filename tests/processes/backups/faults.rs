@@ -6,7 +6,12 @@ use annulus_test_s3::{Faults, Rule};
 use super::scene::{Storage, WAIT_LIMIT, client, content, files, fill, finish, store};
 
 /// Starts a command, and waits until it has reached this request to the storage. Returns `None` if it ends before that.
-async fn run_until_request(storage: &Storage, dev: &Dev, arguments: &str, request: u64) -> Option<ChildGuard> {
+pub(super) async fn run_until_request(
+    storage: &Storage,
+    dev: &Dev,
+    arguments: &str,
+    request: u64,
+) -> Option<ChildGuard> {
     storage.server.set_faults(Faults { stall_from_request: Some(request), ..Faults::default() });
     let mut child = storage.spawn(Some(dev), arguments);
     let is_stalled = until("the command stalls or ends", WAIT_LIMIT, async || match child.0.try_wait().unwrap() {

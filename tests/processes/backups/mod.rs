@@ -3,6 +3,7 @@
 
 mod archive;
 mod faults;
+mod keyspaces;
 mod moments;
 mod restores;
 mod scene;

@@ -47,6 +47,7 @@ fn schemas() -> BTreeMap<String, Schema> {
     add!(recovery::RecoveryPreview, recovery::RecoveryConfirmation, recovery::Recovered);
     add!(backup::Keep, backup::MomentList, backup::BackupPart<Object, Object>);
     add!(backup::RestoreBegin, backup::RestoreFinish, backup::Restore);
+    add!(backup::KeyspaceLoadBegin, backup::KeyspaceLoadFinish, backup::KeyspaceLoad);
     let pages = [
         ("Page".to_owned(), Page::<key::Item>::json_schema(&mut generator)),
         ("LockPage".to_owned(), Page::<lock::Lock>::json_schema(&mut generator)),

@@ -163,8 +163,8 @@ async fn verify_lists_every_damaged_object_with_the_backups_that_use_it() {
 async fn a_newer_format_is_not_reported_as_damage() {
     let place = Place::folder(None);
     place.open().await;
-    let header = b"ANNULUSB\x02\0\0\0 new fields";
+    let header = b"ANNULUSB\x03\0\0\0 new fields";
     let hash = ring::digest::digest(&ring::digest::SHA256, header);
     fs::write(place.folder.join("repository"), [header, hash.as_ref()].concat()).unwrap();
-    assert!(matches!(verify(&place).await, Err(Error::NewerFormat { version: 2, .. })));
+    assert!(matches!(verify(&place).await, Err(Error::NewerFormat { version: 3, .. })));
 }

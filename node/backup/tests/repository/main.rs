@@ -6,6 +6,7 @@ mod damage;
 mod deletion;
 mod faults;
 mod fixture;
+mod keyspaces;
 mod locations;
 mod round_trips;
 mod rules;

@@ -9,7 +9,10 @@ use annulus_backup::{
 };
 use annulus_test_s3::Server;
 use annulus_types::key::Key;
+use annulus_types::keyspace::Settings;
+use annulus_types::keyspace_record::{Entry, KeyState, Origin, Row, Summary};
 use annulus_types::record::{Content, LIST_BYTES, Record};
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 use futures_util::stream;
 use tempfile::TempDir;
@@ -18,6 +21,11 @@ pub const KEY: &[u8] = b"0123456789abcdef0123456789abcdef";
 
 /// The keys of a restored store. Deadlines are remaining times.
 pub type Restored = BTreeMap<Key, Content>;
+
+/// The keys and values of each keyspace. Each one also has [`LEASE`].
+pub type Keyspaces = BTreeMap<Origin, BTreeMap<Bytes, KeyState>>;
+
+const LEASE: Row = Row::Lease { lease: -7, ttl_ms: Some(60_000) };
 
 /// A location, and the folder that has its objects.
 pub struct Place {
@@ -95,6 +103,10 @@ pub struct Store {
     pub id: &'static str,
     partitions: Vec<BTreeMap<Key, Content>>,
     changed: BTreeSet<Key>,
+    /// The keyspaces, which are all in the last partition.
+    pub keyspaces: Keyspaces,
+    /// The keyspaces at the last point of the chain.
+    pub archived: Keyspaces,
 }
 
 impl Store {
@@ -105,6 +117,8 @@ impl Store {
             id: "store",
             partitions: vec![BTreeMap::new(); partitions],
             changed: BTreeSet::new(),
+            keyspaces: Keyspaces::new(),
+            archived: Keyspaces::new(),
         }
     }
 
@@ -135,9 +149,35 @@ impl Store {
         self.changed.insert(key);
     }
 
-    pub fn moment(&self) -> Moment {
+    pub fn put_in(&mut self, origin: &Origin, key: impl Into<Bytes>, value: impl Into<Bytes>) {
+        self.version += 1;
         let state =
-            |partition| PartitionState { clock_ms: self.clock_ms(partition), highest_version: self.version, bytes: 0 };
+            KeyState { create_revision: 1, mod_revision: self.version, version: 2, lease: -7, value: value.into() };
+        self.keyspaces.entry(origin.clone()).or_default().insert(key.into(), state);
+    }
+
+    /// Returns the records that differ from an earlier state.
+    fn keyspace_records(&self, earlier: &Keyspaces) -> Vec<Record> {
+        let deleted = earlier.keys().filter(|origin| !self.keyspaces.contains_key(origin));
+        let mut records: Vec<_> = deleted.map(|origin| Entry::Summary(None).encode(origin)).collect();
+        for (origin, keys) in self.keyspaces.iter().filter(|(origin, keys)| earlier.get(origin) != Some(keys)) {
+            let before = earlier.get(origin).cloned().unwrap_or_default();
+            let changed: BTreeSet<_> =
+                keys.keys().chain(before.keys()).filter(|it| keys.get(*it) != before.get(*it)).collect();
+            let rows = changed.into_iter().map(|key| Row::Key { key: key.clone(), state: keys.get(key).cloned() });
+            records.push(Entry::Summary(Some(summary(keys))).encode(origin));
+            records.extend(rows.chain([LEASE]).map(|row| Entry::Row(row).encode(origin)));
+        }
+        records
+    }
+
+    pub fn moment(&self) -> Moment {
+        let state = |partition| PartitionState {
+            clock_ms: self.clock_ms(partition),
+            highest_version: self.version,
+            bytes: 0,
+            keyspaces: if partition + 1 == self.partitions.len() { self.keyspaces.len() as u32 } else { 0 },
+        };
         let partitions = (0..self.partitions.len()).map(state).collect();
         Moment { store: self.id.into(), id: format!("{:016x}", self.time_ms), time_ms: self.time_ms, partitions }
     }
@@ -153,6 +193,9 @@ impl Store {
     }
 
     pub fn pages(&self, partition: u32) -> Vec<Result<Vec<Record>, Error>> {
+        if partition as usize >= self.partitions.len() {
+            return vec![Ok(self.keyspace_records(&Keyspaces::new()))];
+        }
         let records = self.partitions[partition as usize].iter();
         let records: Vec<_> = records.map(|(key, it)| Record { key: key.clone(), content: Some(it.clone()) }).collect();
         records.chunks(100).map(|page| Ok(page.to_vec())).collect()
@@ -161,7 +204,7 @@ impl Store {
     /// Writes the parts that are still missing.
     pub async fn write_parts(&self, repository: &Repository, started: &Started) -> Result<Vec<Part>, Error> {
         let mut parts = Vec::new();
-        for partition in 0..self.partitions.len() as u32 {
+        for partition in self.moment().parts() {
             parts.push(match repository.finished_part(started, partition).await? {
                 Some(part) => part,
                 None => repository.write_part(started, partition, stream::iter(self.pages(partition))).await?,
@@ -183,6 +226,7 @@ impl Store {
     /// Writes a backup of the current moment into a chain.
     pub async fn back_up_in_chain(&mut self, repository: &Repository, name: &str, chain: &str, number: u64) {
         self.changed.clear();
+        self.archived = self.keyspaces.clone();
         let started = repository.begin(name, self.moment(), position(chain, number)).await.unwrap();
         self.complete(repository, &started).await.unwrap();
     }
@@ -190,10 +234,12 @@ impl Store {
     /// Writes a mark one second after the previous moment.
     pub async fn mark(&mut self, repository: &Repository, chain: &str, number: u64) {
         self.time_ms += 1000;
+        let earlier = std::mem::replace(&mut self.archived, self.keyspaces.clone());
         let pages = std::mem::take(&mut self.changed).into_iter().map(|key| {
             let partition = self.partition(&key);
             Ok((partition as u32, vec![Record { content: self.partitions[partition].get(&key).cloned(), key }]))
         });
+        let pages = pages.chain([Ok((2 * self.partitions.len() as u32 - 1, self.keyspace_records(&earlier)))]);
         repository.write_mark(&position(chain, number).unwrap(), &self.moment(), stream::iter(pages)).await.unwrap();
     }
 
@@ -238,6 +284,40 @@ pub async fn restore_prefix(repository: &Repository, point: &Point, prefix: &[u8
     restored.into_inner()
 }
 
+pub fn origin(name: &str, id: u64) -> Origin {
+    Origin { name: name.parse().unwrap(), id }
+}
+
+fn summary(keys: &BTreeMap<Bytes, KeyState>) -> Summary {
+    let mut tally: Tally = LEASE.tally();
+    keys.iter().for_each(|(key, state)| tally += Row::Key { key: key.clone(), state: Some(state.clone()) }.tally());
+    let settings = Settings { quota_bytes: 1 << 30, history_ms: 60_000 };
+    Summary { settings, revision: 1 << 20, keys: keys.len() as u64, bytes: 5, tally }
+}
+
+/// Runs all steps for one keyspace or for all, and checks the summaries.
+pub async fn restore_keyspaces(repository: &Repository, target: &Target, only: Option<&Origin>) -> Keyspaces {
+    let (point, restored) = (repository.resolve(target).await.unwrap(), RefCell::new(Keyspaces::new()));
+    let summaries = repository.keyspaces(&point).await.unwrap();
+    let sink = async |origin: Origin, records: Vec<Record>| {
+        let mut restored = restored.borrow_mut();
+        for record in records.iter().filter(|_| summaries.contains_key(&origin)) {
+            let keys = restored.entry(origin.clone()).or_default();
+            match Entry::decode(record).unwrap().1 {
+                Entry::Row(Row::Key { key, state: Some(state) }) => drop(keys.insert(key, state)),
+                Entry::Row(Row::Key { key, state: None }) => drop(keys.remove(&key)),
+                entry => assert_eq!(entry, Entry::Row(LEASE)),
+            }
+        }
+        Ok(())
+    };
+    for step in 0..point.keyspace_steps() {
+        repository.read_keyspace_step(&point, step, only, &sink).await.unwrap();
+    }
+    restored.borrow().iter().for_each(|(origin, keys)| assert_eq!(summaries[origin], summary(keys)));
+    restored.take()
+}
+
 /// Returns the first finding as an error.
 pub async fn verify(repository: &Repository, name: Option<&str>) -> Result<Verified, Error> {
     let verified = repository.verify(name, |_| {}).await?;
@@ -247,5 +327,6 @@ pub async fn verify(repository: &Repository, name: Option<&str>) -> Result<Verif
 /// Checks that the newest point has the store's content, and that the repository has no damage.
 pub async fn assert_restores(repository: &Repository, store: &Store) {
     assert!(restore(repository, &Target::Latest).await.unwrap() == store.expected(), "the restored keys differ");
+    assert!(restore_keyspaces(repository, &Target::Latest, None).await == store.keyspaces, "the keyspaces differ");
     verify(repository, None).await.unwrap();
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use annulus_command::connect::Connect;
 use annulus_command::input;
 use annulus_command::output::Format;
+use annulus_types::keyspace::Name;
 use clap::{Args, Subcommand};
 
 const STORAGE: &str = "\
@@ -30,13 +31,13 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Back up all keys as they are at one moment, or archive changes continuously
+    /// Back up all keys and keyspaces as they are at one moment, or archive changes continuously
     Create(CreateBackup),
     /// List the backups, and the periods that can be restored
     List(Storage),
     /// Read backups completely, and check every hash and count
     Verify(VerifyBackup),
-    /// Restore a backup into an empty store, or some of its keys into a running store
+    /// Restore a backup into an empty store, or one keyspace or some keys into a running store
     Restore(RestoreBackup),
     /// Remove the keys of an unfinished restore, so that the store is empty again
     CancelRestore(AdminConnect),
@@ -122,7 +123,8 @@ pub(crate) struct VerifyBackup {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The store rejects clients until the restore has finished. To resume a restore, repeat the command."
+    after_help = "The store rejects clients until the restore has finished, except with --keyspace or --prefix. \
+                  To resume a restore, repeat the command."
 )]
 pub(crate) struct RestoreBackup {
     #[command(flatten)]
@@ -145,6 +147,15 @@ pub(crate) struct RestoreBackup {
     /// With --prefix: write only the keys that do not exist
     #[arg(long, requires = "prefix")]
     pub(crate) if_absent: bool,
+    /// Restore only this keyspace, into a running store
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["prefix", "into", "if_absent", "skip_if_restored"])]
+    pub(crate) keyspace: Option<Name>,
+    /// With --keyspace: give the restored keyspace this name
+    #[arg(long = "as", value_name = "NAME", requires = "keyspace", conflicts_with_all = ["prefix", "skip_if_restored"])]
+    pub(crate) new_name: Option<Name>,
+    /// With --keyspace: replace an existing keyspace. It serves until the restored one is complete, and is then deleted
+    #[arg(long, requires = "keyspace", conflicts_with_all = ["prefix", "skip_if_restored"])]
+    pub(crate) replace: bool,
     /// Show the state that would be restored, and all warnings. This changes nothing, and needs no store
     #[arg(long)]
     pub(crate) dry_run: bool,

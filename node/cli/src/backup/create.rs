@@ -8,7 +8,7 @@ use annulus_backup_coordinator::archive::{self, Due, Options, Periods};
 use annulus_backup_coordinator::{Created, Writer};
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
-use annulus_command::output::{keys, span};
+use annulus_command::output::span;
 use annulus_http::response::{content, text};
 use bytes::Bytes;
 use http::StatusCode;
@@ -17,7 +17,7 @@ use serde_json::json;
 use super::inspect::periods_json;
 use super::meter::Stderr;
 use super::open;
-use super::report::{Report, failure, repository_failure, size};
+use super::report::{Report, counts, failure, repository_failure, size};
 use crate::args::CreateBackup;
 
 /// The start of the names of an archive's backups, without `--name`.
@@ -44,10 +44,10 @@ pub(super) async fn run(arguments: &CreateBackup) -> Result<Report, Failure> {
 fn report(backup: &Backup, took: Duration, result: &str) -> Report {
     let Backup { name, keys: count, bytes, stored_bytes, uploaded_bytes, .. } = backup;
     let time = format_time(backup.moment.time_ms);
-    let line = format!("{name}: {}, {} as of {time}; {result}", keys(*count), size(*bytes));
+    let line = format!("{name}: {}, {} as of {time}; {result}", counts(backup), size(*bytes));
     let json = json!({
         "name": name, "time": time, "keys": count, "bytes": bytes, "stored_bytes": stored_bytes,
-        "uploaded_bytes": uploaded_bytes, "seconds": took.as_secs_f64(),
+        "uploaded_bytes": uploaded_bytes, "seconds": took.as_secs_f64(), "keyspaces": backup.moment.keyspaces(),
     });
     Report { json, lines: vec![line] }
 }

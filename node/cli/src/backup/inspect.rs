@@ -30,6 +30,7 @@ fn listing_json(Listing { complete, incomplete, chains, damaged }: &Listing) -> 
         json!({
             "name": name, "state": "complete", "store": moment.store, "time": format_time(moment.time_ms), "keys": keys, "bytes": bytes,
             "stored_bytes": stored_bytes, "uploaded_bytes": uploaded_bytes,
+            "keyspaces": moment.keyspaces(),
         })
     });
     let incomplete = incomplete.iter().map(|Started { name, moment, .. }| {

@@ -4,7 +4,7 @@ use annulus_backup::{Surprise, format_time};
 use annulus_backup_coordinator::Event;
 use annulus_command::output;
 
-use super::report::{failure, size};
+use super::report::{counts, failure, size};
 
 /// Describes an event, with its remedy.
 pub(super) fn text(event: Event<'_>) -> String {
@@ -27,7 +27,7 @@ pub(super) fn text(event: Event<'_>) -> String {
         }
         Event::Archived(backup) => {
             let (count, bytes, time) =
-                (output::keys(backup.keys), size(backup.bytes), format_time(backup.moment.time_ms));
+                (counts(backup), size(backup.bytes), format_time(backup.moment.time_ms));
             format!("{}: {count}, {bytes} as of {time}; archiving the changes after it", backup.name)
         }
         Event::ChainLost => {

@@ -1,7 +1,8 @@
 //! The results and errors of the backup commands.
 
-use annulus_backup::Error;
+use annulus_backup::{Backup, Error};
 use annulus_command::exit::Failure;
+use annulus_command::output::keys;
 use serde_json::Value;
 
 /// The result of a command in both output formats.
@@ -12,12 +13,12 @@ pub(super) struct Report {
 
 /// Chooses the exit code and the remedy for an error of a backup or a restore.
 pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
-    use annulus_backup_coordinator::Error::{InvalidPartitions, OtherStore, Repository, Store};
+    use annulus_backup_coordinator::Error::{InvalidPartitions, OtherStore, Repository, Store, StoreTooOld};
     match error {
         Store(error) => error.into(),
         Repository(error) => repository_failure(error),
         OtherStore { .. } => Failure::Usage(error.to_string()),
-        InvalidPartitions => Failure::Refused(error.to_string()),
+        InvalidPartitions | StoreTooOld => Failure::Refused(error.to_string()),
     }
 }
 
@@ -36,4 +37,13 @@ pub(super) fn repository_failure(error: Error) -> Failure {
 /// Formats a size in binary units.
 pub(super) fn size(bytes: u64) -> String {
     indicatif::BinaryBytes(bytes).to_string()
+}
+
+/// Describes the number of keys of a backup, and that of its keyspaces if it has any.
+pub(super) fn counts(backup: &Backup) -> String {
+    match (keys(backup.keys), backup.moment.keyspaces()) {
+        (keys, 0) => keys,
+        (keys, 1) => format!("{keys} (including 1 keyspace)"),
+        (keys, count) => format!("{keys} (including {count} keyspaces)"),
+    }
 }

@@ -5,16 +5,17 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use annulus_backup::{Point, Repository, Surprise, Target, format_time};
-use annulus_backup_coordinator::restore::{self, Prefix, Request, Restored};
+use annulus_backup_coordinator::restore::{self, Keyspace, Prefix, Request, Restored};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, keys, span};
 use annulus_command::{eprintln, input};
+use annulus_types::keyspace::Name;
 use serde_json::json;
 
 use super::meter::Stderr;
 use super::notices::surprise_text;
 use super::open;
-use super::report::{Report, failure, repository_failure, size};
+use super::report::{Report, counts, failure, repository_failure, size};
 use crate::args::{AdminConnect, RestoreBackup};
 
 /// Restores a backup, or a part of it.
@@ -27,6 +28,9 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     if let Some(names) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
         return restore_prefix(&repository, &request, names, arguments).await;
     }
+    if let Some(name) = &arguments.keyspace {
+        return restore_keyspace(&repository, &request, name, arguments).await;
+    }
     if arguments.dry_run {
         let (point, surprises) = request.resolve(&repository, &Stderr).await.map_err(failure)?;
         repository.check_packs(&point.backup).await.map_err(repository_failure)?;
@@ -35,13 +39,14 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
             "would restore {backup}, as of {time}; nothing was changed; its objects exist, and `annulus backup verify` \
              checks their content"
         );
-        return Ok(report(
-            &point,
-            &warnings(&surprises),
-            (known_keys(&point), point.backup.bytes),
-            Duration::ZERO,
-            text,
-        ));
+        let mut report =
+            report(&point, &warnings(&surprises), (known_keys(&point), point.backup.bytes), Duration::ZERO, text);
+        let keyspaces = repository.keyspaces(&point).await.map_err(repository_failure)?;
+        report.json["keyspace_names"] = keyspaces.keys().map(|origin| origin.name.as_str()).collect();
+        report
+            .lines
+            .extend(keyspaces.iter().map(|(origin, it)| format!("keyspace `{}`: {}", origin.name, keys(it.keys))));
+        return Ok(report);
     }
     let store = open::store(&arguments.store).await?;
     let Restored { point, surprises, bytes, was_finished } =
@@ -63,7 +68,7 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
 
 fn describe_backup(point: &Point) -> String {
     let changes = if point.marks.is_empty() { "" } else { " and the changes after it" };
-    format!("`{}` with {}{changes}", point.backup.name, keys(point.backup.keys))
+    format!("`{}` with {}{changes}", point.backup.name, counts(&point.backup))
 }
 
 fn warnings(surprises: &[Surprise]) -> Vec<String> {
@@ -88,6 +93,39 @@ fn report(
         "warnings": warnings,
     });
     Report { json, lines: vec![text] }
+}
+
+/// Restores one keyspace into a running store.
+async fn restore_keyspace(
+    repository: &Repository,
+    request: &Request<'_>,
+    name: &Name,
+    arguments: &RestoreBackup,
+) -> Result<Report, Failure> {
+    let (began, into) = (Instant::now(), arguments.new_name.as_ref().unwrap_or(name));
+    let (point, mut surprises) = request.resolve(repository, &Stderr).await.map_err(failure)?;
+    let (keyspaces, time) =
+        (repository.keyspaces(&point).await.map_err(repository_failure)?, format_time(point.time_ms));
+    let Some((origin, summary)) = keyspaces.iter().find(|(origin, _)| origin.name == *name) else {
+        return Err(Failure::Usage(format!(
+            "there is no keyspace `{name}` as of {time}; choose another state with --time or --name, or list the keyspaces \
+             with --dry-run in place of --keyspace; nothing was changed"
+        )));
+    };
+    let what = format!("the keyspace `{into}` with {} from `{}` as of {time}", keys(summary.keys), point.backup.name);
+    let (text, revision) = if arguments.dry_run {
+        repository.check_packs(&point.backup).await.map_err(repository_failure)?;
+        (format!("would restore {what}; nothing was changed"), None)
+    } else {
+        let (store, keyspace) = (open::store(&arguments.store).await?, Keyspace { origin, summary, into });
+        let restored = restore::restore_keyspace(&store, (repository, &point), keyspace, arguments.replace, &Stderr);
+        let (revision, unrecorded) = restored.await.map_err(failure)?;
+        surprises.extend(unrecorded);
+        (format!("restored {what}; its revision is {revision}"), Some(revision))
+    };
+    let mut report = report(&point, &warnings(&surprises), (Some(summary.keys), summary.bytes), began.elapsed(), text);
+    (report.json["keyspace"], report.json["revision"]) = (json!(into.as_str()), json!(revision));
+    Ok(report)
 }
 
 /// Restores the keys with a prefix into a running store.

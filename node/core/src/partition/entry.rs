@@ -90,6 +90,7 @@ impl Command {
             Self::Txn(txn::Command::Prepare(prepare)) => prepare.part.bytes(),
             Self::WithSteps(command, _) => command.payload_bytes(),
             Self::Keyspace(name, keyspace::Command::Txn(txn)) => name.bytes().len() + txn.bytes(),
+            Self::Keyspace(_, command) => command.added_bytes().unwrap_or_default(),
             _ => 0,
         }
     }
@@ -112,8 +113,7 @@ impl Command {
                 | Self::Lock(lock::Command::Acquire(_))
                 | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_))
                 | Self::Moment(moment::Command::Mark { .. })
-                | Self::Keyspace(..)
-        )
+        ) || matches!(self, Self::Keyspace(_, command) if command.waits_for_restore())
     }
 }
 

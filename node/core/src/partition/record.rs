@@ -19,6 +19,7 @@
 //! 0x0d id:u64be                      moment       see `moment::codec`
 //! 0x0e id:u64be 0x00 key             saved value  the value record in the moment, or empty
 //! 0x0e id:u64be 0x01 key             result       prepared:u64, then the value record after that transaction, or nothing
+//! 0x0e id:u64be 0x02 …               saved key or lease of a keyspace  see `keyspace::saving`
 //! 0x0f                               restore      see `restore::codec`
 //! 0x10 deadline_ms:u64be sequence:u32be  batch of outcomes  see `txn::outcome_batch`
 //! 0x11, 0x12                         keyspaces    see `keyspace::record`

@@ -8,7 +8,7 @@ use annulus_types::record::{LIST_BYTES, Record};
 use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::partition::moment::{self, Read, Response};
-use crate::partition::{Command, Partition};
+use crate::partition::{Command, Partition, keyspace};
 use crate::recovery::JUMP;
 use crate::replica::Replica;
 use crate::replica::error::Error;
@@ -63,6 +63,7 @@ impl Replica {
                     false
                 }
                 Operation::Watch(request) => matches!(request, changes::Request::Current(_)),
+                Operation::Keyspace(keyspace::Request::Write(_, command)) => command.waits_for_restore(),
                 _ => true,
             }
     }
@@ -144,6 +145,10 @@ impl Replica {
         pace: &mut Pace,
     ) -> Result<Reply, Error> {
         let (clock_ms, gone) = (self.clock_ms(now), Reply::Moment(Response::Gone));
+        let page = |query, max_bytes| match read {
+            Read::Keyspaces(_) => partition.moment_keyspaces(state, query, clock_ms, max_bytes),
+            _ => partition.moment_records(state, query, clock_ms, max_bytes),
+        };
         Ok(match read {
             Read::List => {
                 Reply::Moment(Response::Moments { clock_ms, moments: partition.moments_at(clock_ms).collect() })
@@ -152,15 +157,15 @@ impl Replica {
             Read::Scan { id, scan } => partition.scan_moment(state, *id, scan, clock_ms)?.map_or(gone, Reply::Scan),
             Read::Tally { id } => Reply::Moment(partition.read_moment_tally(state, *id, clock_ms)?),
             // The archive of changes must keep up with the clients, so it has no rate limit.
-            Read::Records(query) if query.since.is_some() => {
-                Reply::Moment(partition.moment_records(state, query, clock_ms, LIST_BYTES)?)
+            Read::Records(query) | Read::Keyspaces(query) if query.since.is_some() => {
+                Reply::Moment(page(query, LIST_BYTES)?)
             }
-            Read::Records(_) if !pace.allows(now, Purpose::Background) => {
+            Read::Records(_) | Read::Keyspaces(_) if !pace.allows(now, Purpose::Background) => {
                 Reply::Moment(Response::Throttled { wait_us: micros(pace.wait(now, Purpose::Background)) })
             }
-            Read::Records(query) => {
+            Read::Records(query) | Read::Keyspaces(query) => {
                 let max_bytes = usize::try_from(pace.background_rate() / PAGES_PER_SECOND).unwrap_or(LIST_BYTES);
-                let response = partition.moment_records(state, query, clock_ms, max_bytes)?;
+                let response = page(query, max_bytes)?;
                 if let Response::Records { records, .. } = &response {
                     pace.sent(records.iter().map(Record::bytes).sum(), Purpose::Background);
                 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::group::Step;
 use crate::map::change;
-use crate::partition::{Command, Entry, restore};
+use crate::partition::{Command, Entry, keyspace, restore};
 use crate::recovery::GroupCopy;
 use crate::replica::Replica;
 use crate::replica::machine::Machine;
@@ -54,7 +54,10 @@ impl Replica {
     fn new_version_base(&self, entry: Bytes) -> Option<u64> {
         let Machine::Partition(_) = &self.machine else { return None };
         match Entry::decode(entry).ok()?.command {
-            Command::Restore(restore::Command::Finish { version_base, .. }) => Some(version_base),
+            Command::Restore(restore::Command::Finish { version_base, .. })
+            | Command::Keyspace(_, keyspace::Command::Load(keyspace::Load::Finish { version_base, .. })) => {
+                Some(version_base)
+            }
             _ => None,
         }
     }

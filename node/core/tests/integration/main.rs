@@ -5,6 +5,8 @@ mod codec;
 #[path = "../groups/mod.rs"]
 mod groups;
 mod hostile;
+mod keyspace_backups;
+mod keyspace_watches;
 mod old_formats;
 mod outcome_batches;
 mod ring_changes;

@@ -62,12 +62,12 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
     let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
-    bytes[1] = 12;
+    bytes[1] = 13;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 12, and this release supports levels up to 11; start this member with the release that \
+        "the store has format level 13, and this release supports levels up to 12; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -88,7 +88,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 11, 0],
+        [3, 7, 12, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -244,7 +244,17 @@ fn the_records_of_a_moment_and_of_a_restore_are_read() {
     assert_eq!(partition.restore_status().progress, progress);
     let (version, clock_ms, deadline_ms, is_settled) = (106, 77, 30_077, false);
     let (bytes, saved_bytes, max_saved_bytes) = (8, 118, 4104);
-    let moment = moment::Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes };
+    let moment = moment::Moment {
+        id,
+        version,
+        clock_ms,
+        deadline_ms,
+        is_settled,
+        bytes,
+        saved_bytes,
+        max_saved_bytes,
+        keyspaces: 0,
+    };
     assert_eq!(partition.moments_at(77).collect::<Vec<_>>(), [moment]);
 
     let without_txn = vec![record("a", Some((5, None, "one"))), record("b", Some((6, Some(1577), "two")))];

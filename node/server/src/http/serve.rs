@@ -161,7 +161,8 @@ impl<R: Router + 'static> Edge<R> {
             }
         };
         caller.check_route(right).inspect_err(audit_forbidden)?;
-        let action = (right == Right::Admin && method != Some("GET")).then(|| {
+        let is_read = method == Some("GET") || route == Route::AdminKeyspaceRecords;
+        let action = (right == Right::Admin && !is_read).then(|| {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
         });
@@ -252,6 +253,8 @@ impl<R: Router + 'static> Edge<R> {
             | Route::AdminBackupParts
             | Route::AdminRestore
             | Route::AdminRestoreKeys
+            | Route::AdminKeyspaceRecords
+            | Route::AdminRestoreKeyspace
             | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
             Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,
             Route::AdminMembers => members::put(self, parts, headers, body).await,

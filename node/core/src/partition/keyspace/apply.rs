@@ -28,6 +28,7 @@ impl Partition {
     ) -> Result<Applied, Error> {
         let mut scans = Vec::new();
         let result = match (self.keyspaces.get(name), command) {
+            (_, Command::Load(load)) => Stop::split(self.apply_load(state, version, name, load).map(Output::Load))?,
             (None, Command::Create(settings)) => self.create_keyspace(version, name, *settings),
             (None, _) => Err(Failure::NoKeyspace),
             (Some(keyspace), _) if keyspace.blocks(command) => Err(Failure::Blocked),
@@ -45,9 +46,7 @@ impl Partition {
     }
 
     fn create_keyspace(&mut self, version: u64, name: &Name, settings: Settings) -> Result<Output, Failure> {
-        if self.keyspaces.active().len() >= MAX_PER_PARTITION {
-            return Err(Failure::TooManyKeyspaces);
-        }
+        self.claim_name(name)?;
         let mut keyspace = Keyspace::new(version, name, settings, self.meta.clock_ms);
         if version >= VERSION_GAP {
             // A restore or a recovery may have lost a keyspace with this name. Its revisions were below this version.
@@ -66,7 +65,14 @@ impl Partition {
         budget: &'a mut Budget,
     ) -> Editor<'a> {
         self.has_unwritten = true;
-        Editor { state, table: self.table, keyspace: self.keyspaces.edit(id), budget, clock_ms: self.meta.clock_ms }
+        Editor {
+            state,
+            table: self.table,
+            keyspace: self.keyspaces.edit(id),
+            budget,
+            clock_ms: self.meta.clock_ms,
+            moments: &mut self.moments,
+        }
     }
 
     /// Does a portion of the work that is due. The keyspaces share the budget of the entry.
@@ -83,6 +89,8 @@ impl Partition {
                     editor.expire_leases(elected_ms)?;
                     editor.compact_itself()?;
                 }
+                Stage::Loading(_) => editor.keyspace.stage = Stage::REMOVED,
+                Stage::Removed(_) if !editor.keyspace.captures.is_empty() => editor.continue_revision()?,
                 Stage::Removed(from) => {
                     if editor.remove_records(from)? {
                         self.keyspaces.forget(id);
@@ -135,6 +143,9 @@ impl Keyspace {
     fn next_work_ms(&self) -> u64 {
         match self.stage {
             Stage::Active if self.unfinished.is_none() => self.next_lease_ms.min(self.next_compaction_ms()),
+            Stage::Loading(loading) => loading.deadline_ms,
+            // A moment still reads the records.
+            Stage::Removed(_) if !self.captures.is_empty() && self.unfinished.is_none() => u64::MAX,
             Stage::Active | Stage::Removed(_) => 0,
         }
     }
@@ -150,6 +161,7 @@ impl Editor<'_> {
                 settings.history_ms = history_ms.unwrap_or(settings.history_ms);
                 Output::Status(self.keyspace.status().into())
             }
+            Command::Load(_) => unreachable!("the caller applies loads"),
             Command::Delete => Output::Status(self.keyspace.status().into()),
             Command::Txn(txn) => Output::Txn(self.txn(txn, scans)?),
             Command::Compact(revision) => self.keyspace.compact(*revision, self.clock_ms).map(|()| Output::Done)?,
@@ -163,9 +175,11 @@ impl Editor<'_> {
 
     fn continue_revision(&mut self) -> Result<(), Error> {
         match self.keyspace.unfinished.take() {
-            None => Ok(()),
-            Some(progress) if progress.lease == 0 => self.continue_txn(progress),
-            Some(progress) => self.continue_revoke(progress),
+            None => return Ok(()),
+            Some(progress) if progress.lease == 0 => self.continue_txn(progress)?,
+            Some(progress) => self.continue_revoke(progress)?,
         }
+        self.keyspace.complete_captures();
+        Ok(())
     }
 }

@@ -39,7 +39,7 @@ impl Partition {
             let has_operations = !keys_of(records, OPERATIONS)?.is_empty();
             assert_eq!(has_operations, keyspace.is_revoking(0), "only an unfinished transaction has operations");
         }
-        Ok(())
+        self.check_captures(state)
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::codec;
 use crate::partition::keyspace::record::keyspace_key;
-use crate::partition::keyspace::summary::{Keyspace, Stage};
+use crate::partition::keyspace::summary::{Keyspace, Loading, Stage};
 use crate::partition::txn::Unwritten;
 
 /// All keyspaces that have records.
@@ -43,8 +43,27 @@ impl Directory {
     /// Starts the removal of a keyspace. Its name is free at once.
     pub(super) fn delete(&mut self, name: &Name) {
         if let Some(id) = self.ids.remove(name) {
-            self.edit(id).stage = Stage::Removed(Bytes::new());
+            self.edit(id).stage = Stage::REMOVED;
         }
+    }
+
+    /// Lets a loaded keyspace serve, and deletes the one that had its name.
+    pub(super) fn activate(&mut self, id: u64) -> &mut Keyspace {
+        let name = self.edit(id).name.clone();
+        self.delete(&name);
+        self.ids.insert(name, id);
+        let keyspace = self.edit(id);
+        keyspace.stage = Stage::Active;
+        keyspace
+    }
+
+    /// Returns the keyspaces that are being restored.
+    pub(super) fn loads(&self) -> impl Iterator<Item = (&Keyspace, Loading)> {
+        self.all().filter_map(|it| if let Stage::Loading(loading) = it.stage { Some((it, loading)) } else { None })
+    }
+
+    pub(super) fn load_of(&self, name: &Name) -> Option<(&Keyspace, Loading)> {
+        self.loads().find(|(keyspace, _)| keyspace.name == *name)
     }
 
     /// Forgets a deleted keyspace.

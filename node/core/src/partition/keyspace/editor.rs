@@ -11,7 +11,11 @@ use crate::partition::keyspace::record::{
 };
 use crate::partition::keyspace::summary::{Keyspace, Unfinished};
 use crate::partition::machine::Error;
+use crate::partition::moment::Moment;
 use crate::state::{State, TableId};
+
+/// A delete continues in the next entry when it has saved this many bytes for moments.
+const SAVED_BYTES: usize = 4 << 20;
 
 /// A keyspace while an entry is applied.
 pub(super) struct Editor<'a> {
@@ -20,6 +24,7 @@ pub(super) struct Editor<'a> {
     pub(super) keyspace: &'a mut Keyspace,
     pub(super) budget: &'a mut Budget,
     pub(super) clock_ms: u64,
+    pub(super) moments: &'a mut [Moment],
 }
 
 /// Returns the work of writing or removing a record of this size. An entry has room for about 1,000 small ones, or 4 MiB.
@@ -42,18 +47,25 @@ impl Editor<'_> {
         Unfinished { next, from: Bytes::new(), lease, tally_before: self.keyspace.tally }
     }
 
-    /// Deletes keys that exist. `next` is the position of the first change.
-    pub(super) fn delete_keys(&mut self, keys: &[Bytes], next: &mut Position) -> Result<(), Error> {
+    /// Deletes keys that exist. `next` is the position of the first change. Returns the first key that remains.
+    pub(super) fn delete_keys(&mut self, keys: &[Bytes], next: &mut Position) -> Result<Option<Bytes>, Error> {
+        let mut saved_bytes = 0;
         for key in keys {
+            if saved_bytes >= SAVED_BYTES {
+                return Ok(Some(key.clone()));
+            }
             let current = self.records().current(key)?;
-            self.change(key, current, Head { position: *next, ..Head::default() }, &[]);
+            saved_bytes += self.change(key, current, Head { position: *next, ..Head::default() }, &[])?;
             next.number += 1;
         }
-        Ok(())
+        Ok(None)
     }
 
-    /// Replaces the current head of a key. No other change may have the position of `head`.
-    pub(super) fn change(&mut self, key: &[u8], current: Current, head: Head, value: &[u8]) {
+    /// Replaces the current head of a key. No other change may have the position of `head`. Returns the number of bytes
+    /// that were saved for moments.
+    pub(super) fn change(&mut self, key: &[u8], current: Current, head: Head, value: &[u8]) -> Result<usize, Error> {
+        let saved_bytes = self.save_key(key, &current.head, &head)?;
+        self.budget.spend(work_of_write(saved_bytes) - work_of_write(0));
         let Self { state, table, keyspace, .. } = self;
         let (table, id, previous) = (*table, keyspace.id, current.head);
         if previous.exists() {
@@ -77,5 +89,6 @@ impl Editor<'_> {
         if previous.lease != head.lease && head.lease != 0 {
             state.insert(table, attached_key(id, head.lease, key), Bytes::new());
         }
+        Ok(saved_bytes)
     }
 }

@@ -5,6 +5,7 @@
 //! A new leader then knows every deadline. Otherwise it would have to restart all leases, and a lease of an hour would never
 //! end in a store with an election every hour.
 
+use annulus_types::keyspace_record::Row;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
@@ -21,8 +22,9 @@ const AFTER_ELECTION_MS: u64 = 10_000;
 
 impl Lease {
     /// Returns the time at which the lease ends, if the last election was at `elected_ms`.
-    pub(super) fn end_ms(self, elected_ms: u64) -> u64 {
-        self.deadline_ms.max(elected_ms.saturating_add(self.ttl_ms.min(AFTER_ELECTION_MS)))
+    pub(super) fn end_ms(self, keyspace: &Keyspace, elected_ms: u64) -> u64 {
+        let after_restore_ms = keyspace.restored_ms.saturating_add(self.ttl_ms).saturating_add(1);
+        self.deadline_ms.max(after_restore_ms).max(elected_ms.saturating_add(self.ttl_ms.min(AFTER_ELECTION_MS)))
     }
 }
 
@@ -41,6 +43,7 @@ impl Editor<'_> {
         if self.keyspace.bytes + OVERHEAD_BYTES > self.keyspace.settings.quota_bytes {
             return Err(Failure::QuotaExceeded.into());
         }
+        self.save_lease(id, true)?;
         self.replace_lease(id, None, Some(self.renewed(ttl_ms)));
         Ok(())
     }
@@ -65,14 +68,14 @@ impl Editor<'_> {
     pub(super) fn continue_revoke(&mut self, mut progress: Unfinished) -> Result<(), Error> {
         let (id, (records, budget)) = (progress.lease, self.records_and_budget());
         let (keys, rest) = records.attached((id, &progress.from), budget, work_of_write)?;
-        self.delete_keys(&keys, &mut progress.next)?;
-        if let Some(from) = rest {
+        if let Some(from) = self.delete_keys(&keys, &mut progress.next)?.or(rest) {
             self.keyspace.unfinished = Some(Unfinished { from, ..progress });
             return Ok(());
         }
         if progress.next.number > 0 {
             self.keyspace.revision = progress.next.revision;
         }
+        self.save_lease(id, false)?;
         self.replace_lease(id, self.records().lease(id)?, None);
         Ok(())
     }
@@ -92,7 +95,7 @@ impl Editor<'_> {
             self.keyspace.next_lease_ms = first.map_or(u64::MAX, |(deadline_ms, _)| deadline_ms);
             let Some((_, id)) = first.filter(|(deadline_ms, _)| *deadline_ms <= self.clock_ms) else { break };
             let lease = self.records().lease(id)?.ok_or_else(|| self.records().missing())?;
-            let deadline_ms = lease.end_ms(elected_ms);
+            let deadline_ms = lease.end_ms(self.keyspace, elected_ms);
             match deadline_ms > self.clock_ms {
                 true => self.replace_lease(id, Some(lease), Some(Lease { deadline_ms, ..lease })),
                 false => self.continue_revoke(self.begin(id))?,
@@ -113,12 +116,14 @@ impl Editor<'_> {
         if let Some(old) = old {
             state.delete(*table, deadline_key(keyspace.id, old.deadline_ms, lease));
             keyspace.leases -= 1;
+            keyspace.lease_tally -= Row::Lease { lease, ttl_ms: Some(old.ttl_ms) }.tally();
             keyspace.bytes -= OVERHEAD_BYTES;
         }
         let Some(new) = new else { return state.delete(*table, lease_key(keyspace.id, lease)) };
         state.put(*table, lease_key(keyspace.id, lease), new.encode());
         state.insert(*table, deadline_key(keyspace.id, new.deadline_ms, lease), Bytes::new());
         keyspace.leases += 1;
+        keyspace.lease_tally += Row::Lease { lease, ttl_ms: Some(new.ttl_ms) }.tally();
         keyspace.bytes += OVERHEAD_BYTES;
         keyspace.next_lease_ms = keyspace.next_lease_ms.min(new.deadline_ms);
     }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! `plan` evaluates a transaction, and `write` applies it. `read` finds the keys of a view. `compaction` and `lease` do their
-//! work in the `Expire` entries of the partition.
+//! work in the `Expire` entries of the partition. `saving`, `export` and `load` serve backups and restores.
 //!
 //! # Invariants
 //!
@@ -32,13 +32,16 @@ pub mod codec;
 mod compaction;
 mod directory;
 mod editor;
+mod export;
 mod lease;
+mod load;
 mod model;
 mod plan;
 mod read;
 mod record;
 mod request;
 mod response;
+mod saving;
 mod serve;
 mod summary;
 mod write;

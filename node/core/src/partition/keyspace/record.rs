@@ -19,12 +19,14 @@
 //! A read of the past follows the `previous` heads of a key. An index of all changes would save these steps, but every put
 //! would write one more page. With shortcuts, a read takes fewer than [`SHORTCUT_EVERY`] steps, and reads no large value.
 
+use annulus_types::id::MomentId;
 use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::codec::{Error, Result, Writer};
 use crate::partition::keyspace::codec::write_head;
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
+use crate::partition::moment::keyspace_content_key;
 
 pub(super) const KEYSPACE: u8 = 0x11;
 pub(super) const CONTENT: u8 = 0x12;
@@ -109,6 +111,11 @@ pub(super) fn attached_key(id: u64, lease: LeaseId, key: &[u8]) -> Bytes {
     content_key(id, ATTACHED, &[&lease.to_be_bytes(), key])
 }
 
+/// Returns the key under which a moment saves a head or a lease.
+pub(super) fn saved_key(moment: MomentId, id: u64, kind: u8, key: &[u8]) -> Bytes {
+    keyspace_content_key(moment, &content_key(id, kind, &[key])[1..])
+}
+
 fn ordered(Position { revision, operation, number }: Position) -> [u8; 16] {
     (u128::from(revision) << 64 | u128::from(operation) << 32 | u128::from(number)).to_be_bytes()
 }
@@ -128,7 +135,7 @@ pub(super) fn size_of_change(key: &[u8], head: &Head) -> u64 {
     OVERHEAD_BYTES + key.len() as u64 + u64::from(head.value_bytes)
 }
 
-/// Returns the tally of a key that exists. It covers the fields that clients see.
+/// Returns the tally of a key that exists. It covers the fields that clients see. Backups compute it with `Row::tally`.
 pub(super) fn tally_of(key: &[u8], head: &Head, value: &[u8]) -> Tally {
     let numbers = [head.create_revision, head.position.revision, head.version, head.lease.cast_unsigned()];
     Tally::of_parts(&[key, numbers.map(u64::to_le_bytes).as_flattened(), value])

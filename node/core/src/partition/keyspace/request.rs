@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 
 use annulus_types::key::Consistency;
 use annulus_types::keyspace::{Name, Settings};
+use annulus_types::keyspace_record::Row;
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::partition::keyspace::model::{End, KeyRange, LeaseId, Position, View};
@@ -44,6 +46,31 @@ pub enum Command {
     Revoke(LeaseId),
     /// Returns `Output::KeptAlive`.
     KeepAlive(Vec<LeaseId>),
+    /// Returns `Output::Load`.
+    Load(Load),
+}
+
+/// A command that restores a keyspace. `id` is from the response to `Begin`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Load {
+    /// Starts a load, or finds the one with the same `restore`. In `LoadMode::Store`, that is the id of the store's restore.
+    Begin { restore: u64, mode: LoadMode, settings: Settings },
+    /// A step has each row at most once, and starts when the previous step is complete.
+    Rows { id: u64, step: u64, rows: Vec<Row> },
+    /// Verifies the rows. Except in `LoadMode::Store`, the keyspace then serves, with a revision of at least `version_base`.
+    Finish { id: u64, tally: Tally, version_base: u64 },
+    /// Has no effect in `LoadMode::Store`.
+    Cancel { id: u64 },
+}
+
+/// The effect of a load on the keyspace with its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoadMode {
+    /// The load fails if that keyspace exists.
+    New,
+    Replace,
+    /// The load replaces it when the restore of the store finishes.
+    Store,
 }
 
 /// A request that changes nothing.
@@ -172,7 +199,8 @@ impl Command {
     /// Returns the number of bytes that the command adds, or `None` if it is served even on a full disk.
     pub fn added_bytes(&self) -> Option<usize> {
         match self {
-            Self::Create(_) | Self::Grant { .. } => Some(0),
+            Self::Create(_) | Self::Grant { .. } | Self::Load(Load::Begin { .. }) => Some(0),
+            Self::Load(Load::Rows { rows, .. }) => Some(rows.iter().map(|row| size_of::<Row>() + row.bytes()).sum()),
             Self::Txn(txn) => txn.any(|action| matches!(action, Action::Put { .. })).then(|| txn.bytes()),
             _ => None,
         }
@@ -180,7 +208,16 @@ impl Command {
 
     /// Whether the command can be sent again after an unknown outcome.
     pub fn is_repeatable(&self) -> bool {
-        matches!(self, Self::KeepAlive(_))
+        matches!(self, Self::KeepAlive(_) | Self::Load(_))
+    }
+
+    /// Whether the command is rejected until the restore of the store has finished.
+    pub fn waits_for_restore(&self) -> bool {
+        match self {
+            Self::Load(Load::Begin { mode, .. }) => *mode != LoadMode::Store,
+            Self::Load(_) => false,
+            _ => true,
+        }
     }
 }
 

@@ -53,6 +53,20 @@ pub enum Output {
         next: Option<LeaseId>,
     },
     Changes(Changes),
+    Load(Loaded),
+}
+
+/// The state of a load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loaded {
+    /// `step` is the highest one that was started, or `u64::MAX` if the rows are verified.
+    Loading { id: u64, step: u64 },
+    /// The header describes the restored keyspace.
+    Serving,
+    /// The load was removed, or never existed.
+    Gone,
+    /// The rows do not have the tally of the backup.
+    Mismatch,
 }
 
 /// The reason why a request had no effect.

@@ -1,15 +1,20 @@
 //! The record of a keyspace: its settings, its counters, and the progress of its background work.
 
+use annulus_types::id::MomentId;
 use annulus_types::keyspace::{Name, Settings};
+use annulus_types::keyspace_record::Summary;
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
 use crate::codec::{Reader, Result, Writer};
 use crate::partition::keyspace::codec::{
-    read_lease, read_name, read_position, read_settings, write_lease, write_position, write_settings,
+    read_lease, read_mode, read_name, read_position, read_settings, write_lease, write_mode, write_position,
+    write_settings,
 };
 use crate::partition::keyspace::model::{LeaseId, Position};
+use crate::partition::keyspace::record::OVERHEAD_BYTES;
+use crate::partition::keyspace::request::LoadMode;
 use crate::partition::keyspace::response::{Header, Status};
 use crate::partition::tallies::{read_tally, write_tally};
 
@@ -42,6 +47,10 @@ pub(super) struct Keyspace {
     /// No lease has an earlier deadline.
     pub(super) next_lease_ms: u64,
     pub(super) unfinished: Option<Unfinished>,
+    pub(super) lease_tally: Tally,
+    /// Time at which the restored keyspace began to serve, or 0. Each lease lasts for its TTL from then on.
+    pub(super) restored_ms: u64,
+    pub(super) captures: Vec<Capture>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +58,31 @@ pub(super) enum Stage {
     Active,
     /// The keyspace was deleted. Its records before this key are removed.
     Removed(Bytes),
+    Loading(Loading),
+}
+
+impl Stage {
+    pub(super) const REMOVED: Self = Self::Removed(Bytes::new());
+}
+
+/// The progress of a keyspace that is being restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Loading {
+    pub(super) restore: u64,
+    pub(super) mode: LoadMode,
+    /// The highest step that was started.
+    pub(super) step: u64,
+    /// Number of rows that were written.
+    pub(super) rows: u64,
+    pub(super) deadline_ms: u64,
+}
+
+/// The state of a keyspace in a moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Capture {
+    pub(super) moment: MomentId,
+    /// `None` until the revision that was unfinished at the mark is complete.
+    pub(super) summary: Option<Summary>,
 }
 
 /// A revision and a time.
@@ -92,6 +126,9 @@ impl Keyspace {
             history_bytes: 0,
             next_lease_ms: u64::MAX,
             unfinished: None,
+            lease_tally: Tally::default(),
+            restored_ms: 0,
+            captures: Vec::new(),
         }
     }
 
@@ -117,6 +154,29 @@ impl Keyspace {
         Status { name, settings, revision, compacted, keys, leases, bytes, history_bytes }
     }
 
+    /// Returns the size of the keys and values. It is 0 only if there are no keys, and no revision is unfinished.
+    pub(super) fn content_bytes(&self) -> u64 {
+        let bytes = self.bytes.saturating_sub((self.tally.count + self.leases) * OVERHEAD_BYTES);
+        bytes.max(u64::from(self.tally.count > 0 || self.unfinished.is_some()))
+    }
+
+    /// Describes the current state for a backup.
+    pub(super) fn summary(&self) -> Summary {
+        let Self { settings, revision, bytes, mut tally, .. } = *self;
+        tally += self.lease_tally;
+        Summary { settings, revision, keys: self.tally.count, bytes, tally }
+    }
+
+    pub(super) fn capture(&self, moment: MomentId) -> Option<&Capture> {
+        self.captures.iter().find(|capture| capture.moment == moment)
+    }
+
+    /// Gives the new captures their summary, unless a revision is unfinished.
+    pub(super) fn complete_captures(&mut self) {
+        let summary = self.unfinished.is_none().then(|| self.summary());
+        self.captures.iter_mut().for_each(|capture| capture.summary = capture.summary.or(summary));
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(384);
         writer.u8(VERSION);
@@ -127,6 +187,13 @@ impl Keyspace {
             Stage::Removed(from) => {
                 writer.u8(2);
                 writer.bytes(from);
+            }
+            Stage::Loading(Loading { restore, mode, step, rows, deadline_ms }) => {
+                writer.u8(3);
+                write_mode(&mut writer, *mode);
+                for number in [restore, step, rows, deadline_ms] {
+                    writer.u64(*number);
+                }
             }
         }
         write_settings(&mut writer, self.settings);
@@ -147,6 +214,9 @@ impl Keyspace {
             write_lease(writer, unfinished.lease);
             write_tally(writer, unfinished.tally_before);
         });
+        write_tally(&mut writer, self.lease_tally);
+        writer.u64(self.restored_ms);
+        writer.list(&self.captures, write_capture);
         writer.finish()
     }
 
@@ -159,6 +229,13 @@ impl Keyspace {
             stage: match reader.u8()? {
                 1 => Stage::Active,
                 2 => Stage::Removed(reader.bytes()?),
+                3 => Stage::Loading(Loading {
+                    mode: read_mode(&mut reader)?,
+                    restore: reader.u64()?,
+                    step: reader.u64()?,
+                    rows: reader.u64()?,
+                    deadline_ms: reader.u64()?,
+                }),
                 id => return Err(reader.unknown(id)),
             },
             settings: read_settings(&mut reader)?,
@@ -178,6 +255,9 @@ impl Keyspace {
                 let (next, from) = (read_position(reader)?, reader.bytes()?);
                 Ok(Unfinished { next, from, lease: read_lease(reader)?, tally_before: read_tally(reader)? })
             })?,
+            lease_tally: read_tally(&mut reader)?,
+            restored_ms: reader.u64()?,
+            captures: reader.list(read_capture)?,
         };
         reader.end()?;
         Ok(keyspace)
@@ -191,4 +271,23 @@ fn write_sample(writer: &mut Writer, sample: &Sample) {
 
 fn read_sample(reader: &mut Reader) -> Result<Sample> {
     Ok(Sample { revision: reader.u64()?, clock_ms: reader.u64()? })
+}
+
+fn write_capture(writer: &mut Writer, capture: &Capture) {
+    writer.u64(capture.moment.0);
+    writer.option(capture.summary, |writer, Summary { settings, revision, keys, bytes, tally }| {
+        write_settings(writer, settings);
+        for number in [revision, keys, bytes] {
+            writer.u64(number);
+        }
+        write_tally(writer, tally);
+    });
+}
+
+fn read_capture(reader: &mut Reader) -> Result<Capture> {
+    let summary = |reader: &mut Reader| {
+        let (settings, revision) = (read_settings(reader)?, reader.u64()?);
+        Ok(Summary { settings, revision, keys: reader.u64()?, bytes: reader.u64()?, tally: read_tally(reader)? })
+    };
+    Ok(Capture { moment: MomentId(reader.u64()?), summary: reader.option(summary)? })
 }

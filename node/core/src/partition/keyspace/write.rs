@@ -106,7 +106,7 @@ impl Editor<'_> {
             lease: lease.unwrap_or(previous.lease),
             value_bytes: u32::try_from(value.len()).expect("values have a limit"),
         };
-        self.change(key, current, head, value);
+        self.change(key, current, head, value)?;
         self.budget.spend(work_of_write(key.len() + value.len()));
         Ok(())
     }
@@ -118,7 +118,6 @@ impl Editor<'_> {
             keys.push(Bytes::copy_from_slice(key));
             Some(work_of_write(key.len()))
         })?;
-        self.delete_keys(&keys, next)?;
-        Ok(rest)
+        Ok(self.delete_keys(&keys, next)?.or(rest))
     }
 }

@@ -15,7 +15,7 @@ use crate::partition::moment::record::{RESULT, SAVED, content_key, content_prefi
 use crate::partition::record::{MOMENT, MOMENT_CONTENT, value_key, value_tally};
 use crate::partition::tallies::write_tally;
 use crate::partition::txn::Action;
-use crate::state::State;
+use crate::state::{State, TableId};
 
 /// Maximum number of records of an ended moment that one `Expire` entry removes.
 const MAX_REMOVED: usize = 1024;
@@ -39,9 +39,19 @@ impl Partition {
                 }
                 let (bytes, deadline_ms) = (self.meta.bytes, clock_ms.saturating_add(MARK_KEPT_MS));
                 let (saved_bytes, max_saved_bytes) = (0, bytes.saturating_add(spare_bytes));
-                let is_settled = false;
-                let moment =
-                    Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes };
+                let (keyspaces, keyspace_bytes) = self.capture_keyspaces(id);
+                let (bytes, is_settled) = (bytes + keyspace_bytes, false);
+                let moment = Moment {
+                    id,
+                    version,
+                    clock_ms,
+                    deadline_ms,
+                    is_settled,
+                    bytes,
+                    saved_bytes,
+                    max_saved_bytes,
+                    keyspaces,
+                };
                 self.put_moment(state, moment);
                 if let Some(tallies) = self.meta.tallies.filter(|_| self.checks.uncounted.is_none()) {
                     self.put_moment_tally(state, id, tallies.values);
@@ -72,7 +82,7 @@ impl Partition {
         self.moments.iter().map(|moment| moment.saved_bytes).sum()
     }
 
-    pub(super) fn readable(&self, id: MomentId, clock_ms: u64) -> Option<Moment> {
+    pub(in crate::partition) fn readable(&self, id: MomentId, clock_ms: u64) -> Option<Moment> {
         self.moments_at(clock_ms).find(|moment| moment.id == id && moment.is_settled)
     }
 
@@ -209,6 +219,7 @@ impl Partition {
         self.removed_until = batch.next.map(|next| (id, next));
         if self.removed_until.is_none() {
             self.moments.remove(at);
+            self.release_keyspaces(id);
             state.delete(self.table, moment_key(id));
             state.delete(self.table, tally_key(id));
         }
@@ -250,6 +261,15 @@ impl Partition {
             self.check_moment_tally(state, moment.id)?;
         }
         Ok(())
+    }
+}
+
+impl Moment {
+    /// Counts a change of the saved records of keyspaces. Quotas limit these, so the limit of the moment changes with them.
+    pub(in crate::partition) fn count_keyspace_bytes(&mut self, state: &mut dyn State, table: TableId, bytes: i64) {
+        self.saved_bytes = self.saved_bytes.saturating_add_signed(bytes);
+        self.max_saved_bytes = self.max_saved_bytes.saturating_add_signed(bytes);
+        state.put(table, moment_key(self.id), encode_moment(self));
     }
 }
 

@@ -11,6 +11,9 @@ use crate::partition::tallies::{read_tally, write_tally};
 use crate::partition::txn::codec as txn;
 
 const RECORD_VERSION: u8 = 1;
+/// The flags of a moment. Keyspaces exist only from format level 12, so older members get only the first flag.
+const IS_SETTLED: u8 = 1;
+const HAS_KEYSPACES: u8 = 2;
 
 /// Encodes the record of a moment.
 pub(super) fn encode_moment(moment: &Moment) -> Bytes {
@@ -29,24 +32,27 @@ pub(super) fn decode_moment(bytes: Bytes) -> Result<Moment> {
 }
 
 fn write_moment(writer: &mut Writer, moment: &Moment) {
-    let Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes } = *moment;
+    let Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes, keyspaces } =
+        *moment;
     for number in [id.0, version, clock_ms, deadline_ms, bytes, saved_bytes, max_saved_bytes] {
         writer.u64(number);
     }
-    writer.bool(is_settled);
+    writer.u8(u8::from(is_settled) * IS_SETTLED + u8::from(keyspaces > 0) * HAS_KEYSPACES);
+    if keyspaces > 0 {
+        writer.u32(keyspaces);
+    }
 }
 
 fn read_moment(reader: &mut Reader) -> Result<Moment> {
-    Ok(Moment {
-        id: read_id(reader)?,
-        version: reader.u64()?,
-        clock_ms: reader.u64()?,
-        deadline_ms: reader.u64()?,
-        bytes: reader.u64()?,
-        saved_bytes: reader.u64()?,
-        max_saved_bytes: reader.u64()?,
-        is_settled: reader.bool()?,
-    })
+    let (id, version, clock_ms, deadline_ms) = (read_id(reader)?, reader.u64()?, reader.u64()?, reader.u64()?);
+    let (bytes, saved_bytes, max_saved_bytes, flags) = (reader.u64()?, reader.u64()?, reader.u64()?, reader.u8()?);
+    let keyspaces = match flags & !IS_SETTLED {
+        0 => 0,
+        HAS_KEYSPACES => reader.u32()?,
+        _ => return Err(reader.unknown(flags)),
+    };
+    let is_settled = flags & IS_SETTLED != 0;
+    Ok(Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes, keyspaces })
 }
 
 fn write_kind_and_id(writer: &mut Writer, kind: u8, id: MomentId) {
@@ -116,12 +122,19 @@ pub fn write_request(writer: &mut Writer, request: &Request) {
             write_kind_and_id(writer, 6, *id);
             write_scan(writer, scan);
         }
-        Request::Read(Read::Records(RecordsQuery { id, since, from })) => {
-            write_kind_and_id(writer, 7, *id);
-            writer.option(since.map(|since| since.0), Writer::u64);
-            writer.bytes(from);
-        }
+        Request::Read(Read::Records(query)) => write_query(writer, 7, query),
+        Request::Read(Read::Keyspaces(query)) => write_query(writer, 9, query),
     }
+}
+
+fn write_query(writer: &mut Writer, kind: u8, RecordsQuery { id, since, from }: &RecordsQuery) {
+    write_kind_and_id(writer, kind, *id);
+    writer.option(since.map(|since| since.0), Writer::u64);
+    writer.bytes(from);
+}
+
+fn read_query(reader: &mut Reader) -> Result<RecordsQuery> {
+    Ok(RecordsQuery { id: read_id(reader)?, since: reader.option(read_id)?, from: reader.bytes()? })
 }
 
 /// Reads a request.
@@ -133,11 +146,9 @@ pub fn read_request(reader: &mut Reader) -> Result<Request> {
         4 => Request::Read(Read::List),
         5 => Request::Read(Read::Get { id: read_id(reader)?, key: read_key(reader)? }),
         6 => Request::Read(Read::Scan { id: read_id(reader)?, scan: read_scan(reader)? }),
-        7 => {
-            let query = RecordsQuery { id: read_id(reader)?, since: reader.option(read_id)?, from: reader.bytes()? };
-            Request::Read(Read::Records(query))
-        }
+        7 => Request::Read(Read::Records(read_query(reader)?)),
         8 => Request::Read(Read::Tally { id: read_id(reader)? }),
+        9 => Request::Read(Read::Keyspaces(read_query(reader)?)),
         kind => return Err(reader.unknown(kind)),
     })
 }

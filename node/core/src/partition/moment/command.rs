@@ -78,6 +78,8 @@ pub enum Read {
         scan: Scan,
     },
     Records(RecordsQuery),
+    /// Like `Records`, for the keyspaces: see [`annulus_types::keyspace_record`]. Requires format level 12.
+    Keyspaces(RecordsQuery),
     /// The number and the hash of the moment's values. Requires format level 8.
     Tally {
         id: MomentId,
@@ -125,7 +127,7 @@ pub enum Response {
     },
     /// `None` if the partition was not completely counted at the mark.
     Tally(Option<Tally>),
-    /// The rate limit allows the read after this time.
+    /// The read must be repeated after this time, because of the rate limit or an unfinished revision of a keyspace.
     Throttled {
         wait_us: u64,
     },
@@ -147,6 +149,8 @@ pub struct Moment {
     /// Size of the records that were saved since the mark.
     pub saved_bytes: u64,
     pub max_saved_bytes: u64,
+    /// Number of keyspaces at the mark.
+    pub keyspaces: u32,
 }
 
 /// An attempt at a transaction that was open at a mark.

@@ -13,15 +13,17 @@ use crate::state::{Error, State, TableId};
 pub(super) const SAVED: u8 = 0;
 /// The state of a key after a transaction that was prepared at the mark.
 pub(super) const RESULT: u8 = 1;
+/// The state of a key or a lease of a keyspace in the moment.
+const OF_KEYSPACE: u8 = 2;
 /// A batch ends with the record that reaches this size.
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Consecutive records of a moment.
-pub(super) struct Batch {
+pub(in crate::partition) struct Batch {
     /// Keys without their prefix, and values.
-    pub(super) records: VecDeque<(Bytes, Bytes)>,
+    pub(in crate::partition) records: VecDeque<(Bytes, Bytes)>,
     /// The key after the last one here, without its prefix.
-    pub(super) next: Option<Bytes>,
+    pub(in crate::partition) next: Option<Bytes>,
 }
 
 pub(super) fn moment_key(id: MomentId) -> Bytes {
@@ -42,15 +44,20 @@ pub(super) fn content_key(id: MomentId, kind: u8, key: &[u8]) -> Bytes {
     [&[MOMENT_CONTENT][..], &id.0.to_be_bytes(), &[kind], key].concat().into()
 }
 
+/// Returns the key of a record that a keyspace saves.
+pub(in crate::partition) fn keyspace_content_key(id: MomentId, key: &[u8]) -> Bytes {
+    content_key(id, OF_KEYSPACE, key)
+}
+
 /// Reads up to `limit` records whose keys are `prefix` followed by at least `from`.
-pub(super) fn read_batch(
+pub(in crate::partition) fn read_batch(
     state: &dyn State,
     table: TableId,
     (prefix, from): (&[u8], &[u8]),
     limit: usize,
 ) -> Result<Batch, Error> {
     let (mut batch, mut bytes) = (Batch { records: VecDeque::new(), next: None }, 0);
-    state.range(table, &[prefix, from].concat(), Some(&[MOMENT_CONTENT + 1]), &mut |key, value| {
+    state.range(table, &[prefix, from].concat(), Some(&[prefix[0] + 1]), &mut |key, value| {
         let Some(key) = key.strip_prefix(prefix).map(Bytes::copy_from_slice) else { return ControlFlow::Break(()) };
         if batch.records.len() >= limit || bytes >= BATCH_BYTES {
             batch.next = Some(key);

@@ -23,9 +23,10 @@ impl Partition {
         let before = self.restore;
         match command {
             Command::Begin { id, time_ms, version_base } => {
-                let is_empty = self.meta.bytes == 0 && self.open_count() == 0;
+                let is_empty = self.restore_status().bytes == 0 && self.open_count() == 0;
                 if is_empty && !before.is_unfinished() && version_base == before.version_base {
                     self.restore = Progress { stage: Stage::Loading, id, time_ms, step: 0, version_base };
+                    self.cancel_loads();
                 }
             }
             Command::Load { id, step, records } if before.is_loading(id) && step >= before.step => {
@@ -37,8 +38,10 @@ impl Partition {
             Command::Finish { id, version_base } if before.is_loading(id) => {
                 self.restore.stage = Stage::Finished;
                 self.restore.version_base = version_base.max(before.version_base.saturating_add(1));
+                self.finish_loads(self.version_at(version - before.version_base));
             }
             Command::Cancel if before.is_unfinished() => {
+                self.cancel_loads();
                 let has_more = self.remove_some_keys(state, version)?;
                 self.restore.stage = if has_more { Stage::Cancelling } else { Stage::None };
             }
@@ -52,12 +55,18 @@ impl Partition {
 
     /// Returns the state of the latest restore.
     pub fn restore_status(&self) -> Status {
-        Status { progress: self.restore, bytes: self.meta.bytes }
+        Status { progress: self.restore, bytes: self.meta.bytes + self.keyspace_content_bytes() }
     }
 
     /// Returns the version of the log entry at `index`. Lock tokens are versions, too.
     pub fn version_at(&self, index: u64) -> u64 {
         index.saturating_add(self.restore.version_base)
+    }
+
+    /// Raises the versions of all later entries, after the restore of a single keyspace.
+    pub(in crate::partition) fn raise_versions(&mut self, state: &mut dyn State, distance: u64) {
+        self.restore.version_base = self.restore.version_base.saturating_add(distance);
+        state.put(self.table, Bytes::from_static(&[RESTORE]), encode_progress(&self.restore));
     }
 
     fn load_record(&mut self, state: &mut dyn State, entry_version: u64, record: Record) -> Result<(), Error> {

@@ -60,7 +60,7 @@ pub enum Stage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
     pub progress: Progress,
-    /// Size of the keys and values.
+    /// Size of the keys and values, including those of keyspaces.
     pub bytes: u64,
 }
 

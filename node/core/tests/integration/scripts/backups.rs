@@ -166,7 +166,7 @@ fn open_attempt(Attempt { id, prepared, participants }: &Attempt) -> String {
 }
 
 fn moment(moment: &Moment) -> String {
-    let Moment { id, version, clock_ms, deadline_ms, is_settled, saved_bytes, max_saved_bytes, bytes: _ } = moment;
+    let Moment { id, version, clock_ms, deadline_ms, is_settled, saved_bytes, max_saved_bytes, .. } = moment;
     let state = if *is_settled { "readable" } else { "marked" };
     format!(
         "moment {} of version {version} at {clock_ms}ms, {state} until {deadline_ms}ms, saved {saved_bytes} of \

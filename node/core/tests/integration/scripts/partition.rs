@@ -17,6 +17,7 @@
 //! configure EPOCH STEP…          a configuration entry, which the state machine ignores
 //! many N [ttl=D] [name=yes] [fence=TOKEN]  puts keys many-0, many-1, …, each with a name or a lock of its own
 //! moment …             restore …      see `backups`
+//! keyspace …           see `keyspaces`
 //! records              record counts by kind, the clock, the next expiry and the size
 //! reload               reloads the state machine from its records
 //! ```
@@ -27,12 +28,12 @@ use std::ops::ControlFlow;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::Reply;
 use annulus_core::partition::moment::{Read, Request, Response};
-use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, Write, lock, txn};
+use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, Write, keyspace, lock, txn};
 use annulus_core::state::{MemoryState, State, TableId};
 
 use super::arguments::{Arguments, Result, configure};
 use super::trace::{lock_outcome, lock_view, outcome, page, reply, settled, txn_outcome, txn_view};
-use super::{backups, script};
+use super::{backups, keyspaces, script};
 
 const TABLE: TableId = TableId { group: annulus_core::id::GroupId(1), generation: 1 };
 
@@ -75,6 +76,10 @@ impl Player {
             }
             Applied::Moment(response) => (backups::response(&response), Vec::new()),
             Applied::Restore(status) => (backups::status(&status), Vec::new()),
+            Applied::Keyspace(mut applied) => {
+                self.partition.add_pages(&self.state, &mut applied).expect("a state in memory can be read");
+                (keyspaces::response(&applied.response), Vec::new())
+            }
             Applied::Restoring => ("rejected during a restore".to_owned(), Vec::new()),
             other => panic!("{other:?} is not a response"),
         };
@@ -99,10 +104,24 @@ impl Player {
             Read::Scan { id, scan } => {
                 partition.scan_moment(state, id, &scan, clock_ms).map(|page| page.map_or(gone, Reply::Scan))
             }
+            Read::Keyspaces(query) => {
+                partition.moment_keyspaces(state, &query, clock_ms, usize::MAX).map(Reply::Moment)
+            }
             Read::Tally { id } => partition.read_moment_tally(state, id, clock_ms).map(Reply::Moment),
             Read::Records(query) => partition.moment_records(state, &query, clock_ms, usize::MAX).map(Reply::Moment),
         };
         Ok(vec![reply(&found.map_err(|error| error.to_string())?)])
+    }
+
+    fn keyspace(&mut self, request: keyspace::Request) -> Result<Vec<String>> {
+        let Self { state, partition, .. } = self;
+        let response = match request {
+            keyspace::Request::Write(name, command) => return Ok(self.run(Command::Keyspace(name, command))),
+            keyspace::Request::Read(name, read, _) => partition.read_keyspace(state, &name, &read, self.clock_ms),
+            keyspace::Request::Changes(name, query) => partition.keyspace_changes(state, &name, &query, true),
+            keyspace::Request::List => return Err("only a replica can list keyspaces".to_owned()),
+        };
+        Ok(vec![keyspaces::response(&response.map_err(|error| error.to_string())?)])
     }
 
     fn txns(&self, name: Option<&str>) -> Result<Vec<String>> {
@@ -160,6 +179,8 @@ impl Player {
             "saved records",
             "restore",
             "batches of outcomes",
+            "keyspaces",
+            "records of keyspaces",
         ];
         let mut counts = BTreeMap::<u8, usize>::new();
         let mut count = |key: &[u8], _: &[u8]| {
@@ -246,6 +267,7 @@ impl script::Player for Player {
                 Some(command) => self.run(Command::Restore(command)),
                 None => vec![backups::status(&self.partition.restore_status())],
             },
+            "keyspace" => self.keyspace(keyspaces::request(&mut arguments)?)?,
             "txns" => self.txns(arguments.word())?,
             "hidden" => match self.partition.hides(&arguments.key()?) {
                 None => vec!["no".to_owned()],

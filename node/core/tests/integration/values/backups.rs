@@ -60,12 +60,13 @@ pub fn command() -> impl Strategy<Value = Command> {
 fn read() -> impl Strategy<Value = Read> {
     let scan = (bytes(8), option::of(bytes(8)), 1..=MAX_SCAN_KEYS, any::<bool>());
     let scan = scan.prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, txns: None });
-    let query = (id(), option::of(id()), bytes(8)).prop_map(|(id, since, from)| RecordsQuery { id, since, from });
+    let query = || (id(), option::of(id()), bytes(8)).prop_map(|(id, since, from)| RecordsQuery { id, since, from });
     prop_oneof![
         Just(Read::List),
         (id(), key()).prop_map(|(id, key)| Read::Get { id, key }),
         (id(), scan).prop_map(|(id, scan)| Read::Scan { id, scan }),
-        query.prop_map(Read::Records),
+        query().prop_map(Read::Records),
+        query().prop_map(Read::Keyspaces),
         id().prop_map(|id| Read::Tally { id }),
     ]
 }
@@ -86,9 +87,9 @@ pub fn operation() -> impl Strategy<Value = Operation> {
 }
 
 fn moment() -> impl Strategy<Value = Moment> {
-    (id(), any::<([u64; 6], bool)>()).prop_map(|(id, (numbers, is_settled))| {
+    (id(), any::<([u64; 6], bool)>(), 0..3u32).prop_map(|(id, (numbers, is_settled), keyspaces)| {
         let [version, clock_ms, deadline_ms, bytes, saved_bytes, max_saved_bytes] = numbers;
-        Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes }
+        Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes, keyspaces }
     })
 }
 

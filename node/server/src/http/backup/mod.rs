@@ -3,6 +3,7 @@
 //! `annulus backup` coordinates a backup or a restore, and keeps its progress in the backup storage or in the partitions.
 //! So a member remembers nothing between these requests, and any member can serve each of them.
 
+mod keyspace_loads;
 mod moments;
 mod parts;
 mod records;
@@ -36,6 +37,10 @@ pub(super) async fn handle<R: Router>(
         (Route::AdminMoments, _) => moments::list(edge, query).await,
         (Route::AdminMoment, _) => moments::keep(edge, id()?, query, body).await,
         (Route::AdminRecords, _) => records::get(edge, id()?, query).await,
+        (Route::AdminKeyspaceRecords, _) => records::of_keyspaces(edge, id()?, query, body).await,
+        (Route::AdminRestoreKeyspace, _) => {
+            keyspace_loads::handle(edge, route.parameter(parts.uri.path()), parts, body).await
+        }
         (Route::AdminBackupParts, _) => parts::write(edge, query, body).await,
         (Route::AdminRestore, &Method::POST) => restore::begin(edge, query, body).await,
         (Route::AdminRestore, &Method::DELETE) => restore::cancel(edge, query).await,

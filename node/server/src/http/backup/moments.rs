@@ -127,8 +127,13 @@ fn describe<R: Router>(
     time_ms: Option<u64>,
 ) -> Result<api::Moment, Problem> {
     let map = edge.map()?;
-    let partition =
-        |(&Moment { clock_ms, version, bytes, .. }, leader)| MomentPartition { clock_ms, version, bytes, leader };
+    let partition = |(&Moment { clock_ms, version, bytes, keyspaces, .. }, leader)| MomentPartition {
+        clock_ms,
+        version,
+        bytes,
+        leader,
+        keyspaces: (keyspaces > 0).then_some(keyspaces),
+    };
     let moment = api::Moment::new(parts[0].id, keep_ms, parts.iter().map(|part| part.saved_bytes).sum());
     if edge.port != Port::Admin {
         return Ok(moment);

@@ -1,4 +1,4 @@
-//! `GET /admin/v1/moments/{id}/records`: one page of a partition's keys in a moment, in binary form.
+//! `/admin/v1/moments/{id}/records` and `…/keyspaces`: one page of a partition in a moment, in binary form.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::MAX_KEY_BYTES;
 use annulus_core::partition::check::CHECK_LEVEL;
+use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_core::partition::moment::{self, Read, RecordsQuery, Request};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
@@ -16,6 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::HeaderValue;
+use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
 use super::shared::problem_of;
@@ -25,15 +27,23 @@ use crate::http::moment_reads::parse_id;
 use crate::http::query;
 use crate::router::Router;
 
-/// Returns a page.
+/// Maximum size of the start of a page of keyspaces, which has a key in base64.
+const MAX_START_BYTES: usize = 2 * annulus_types::keyspace::MAX_KEY_BYTES;
+
+/// Returns a page of keys.
 pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&str>) -> Result<Response, Problem> {
-    let [partition, since, from, timeout] = query::parameters(query, ["partition", "since", "from", "timeout"])?;
+    let [partition, since, from, skip_keyspaces, timeout] =
+        query::parameters(query, ["partition", "since", "from", "skip_keyspaces", "timeout"])?;
     let partition = existing_partition(edge, partition.and_then(query::whole_number))?;
     let since = since.map(|since| parse_id("since", since)).transpose()?;
     let from = URL_SAFE_NO_PAD.decode(from.unwrap_or_default()).ok().filter(|from| from.len() <= MAX_KEY_BYTES);
     let from = from.ok_or_else(|| query::invalid("from", "expected the `Annulus-Next` header of the previous page"))?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
-    let (records, next) = read(edge, partition, &RecordsQuery { id, since, from: from.into() }, deadline).await?;
+    if !query::flag("skip_keyspaces", skip_keyspaces)? && from.is_empty() {
+        check_no_keyspaces(edge, partition, id, deadline).await?;
+    }
+    let (records, next) =
+        read(edge, partition, &Read::Records(RecordsQuery { id, since, from: from.into() }), deadline).await?;
     let mut response = content("application/octet-stream", edge.resources.memory.hold(record::encode(&records))?);
     if let Some(next) = next {
         let next = HeaderValue::try_from(URL_SAFE_NO_PAD.encode(next)).expect("base64 is visible ASCII");
@@ -45,6 +55,47 @@ pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&
         response.headers_mut().insert(header::TALLY, tally);
     }
     Ok(response)
+}
+
+/// Returns a page of keyspaces. The start of a page is in the bodies, because it can be too long for a URL or a header.
+pub(super) async fn of_keyspaces<R: Router>(
+    edge: &Edge<R>,
+    id: MomentId,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    edge.check_level(KEYSPACE_LEVEL, "a backup of keyspaces").await?;
+    let [partition, since, timeout] = query::parameters(query, ["partition", "since", "timeout"])?;
+    let partition = existing_partition(edge, partition.and_then(query::whole_number))?;
+    let since = since.map(|since| parse_id("since", since)).transpose()?;
+    let (from, _reservation) = edge.resources.read_body(body, MAX_START_BYTES).await?;
+    let invalid =
+        |_| Problem::new(Kind::MalformedRequest, "the body must be empty, or the start from the previous page");
+    let query = RecordsQuery { id, since, from: URL_SAFE_NO_PAD.decode(from).map_err(invalid)?.into() };
+    let (records, next) =
+        read(edge, partition, &Read::Keyspaces(query), Instant::now() + edge.timeout(timeout)?).await?;
+    let next = URL_SAFE_NO_PAD.encode(next.unwrap_or_default());
+    let length = u32::try_from(next.len()).expect("keys have a limit");
+    let page = [&length.to_le_bytes(), next.as_bytes(), &record::encode(&records)].concat();
+    Ok(content("application/octet-stream", edge.resources.memory.hold(Bytes::from(page))?))
+}
+
+/// Fails if the partition has keyspaces in the moment. It stops a caller that would omit them from its backup.
+pub(super) async fn check_no_keyspaces<R: Router>(
+    edge: &Edge<R>,
+    partition: PartitionId,
+    id: MomentId,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let reply =
+        edge.router.submit(partition.group(), Operation::Moment(Request::Read(Read::List)), time_left(deadline)).await;
+    let Reply::Moment(moment::Response::Moments { moments, .. }) = &reply else { return Err(problem_of(&reply)) };
+    if moments.iter().any(|moment| moment.id == id && moment.keyspaces > 0) {
+        let detail =
+            "the store has keyspaces, and this backup would omit them; run `annulus backup` of the members' release";
+        return Err(Problem::new(Kind::UpdateUnfinished, detail).with("format_level", KEYSPACE_LEVEL));
+    }
+    Ok(())
 }
 
 /// Returns the number and the hash that the records of a partition must have in a moment, if they are known.
@@ -77,11 +128,11 @@ pub(super) fn existing_partition<R: Router>(edge: &Edge<R>, number: Option<u64>)
 pub(super) async fn read<R: Router>(
     edge: &Edge<R>,
     partition: PartitionId,
-    query: &RecordsQuery,
+    page: &Read,
     deadline: Instant,
 ) -> Result<(Vec<Record>, Option<Bytes>), Problem> {
     while Instant::now() < deadline {
-        let operation = Operation::Moment(Request::Read(Read::Records(query.clone())));
+        let operation = Operation::Moment(Request::Read(page.clone()));
         match edge.router.submit(partition.group(), operation, time_left(deadline)).await {
             Reply::Moment(moment::Response::Records { records, next }) => return Ok((records, next)),
             Reply::Moment(moment::Response::Throttled { wait_us }) => {
@@ -92,6 +143,6 @@ pub(super) async fn read<R: Router>(
     }
     Err(Problem::temporary(
         Kind::TimedOut,
-        "the rate limit of moves did not allow the read in time; repeat the request",
+        "the rate limit of moves, or a large delete in a keyspace, did not allow the read in time; repeat the request",
     ))
 }

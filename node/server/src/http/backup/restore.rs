@@ -8,34 +8,30 @@
 //! whether all keys are loaded, even if only some partitions have finished.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use annulus_api::Id;
 use annulus_api::backup::{self as api, Restore, RestoreBegin, RestoreFinish};
 use annulus_backup::format_time;
 use annulus_core::id::PartitionId;
-use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status, VERSION_GAP};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status};
 use annulus_http::response::empty;
 use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::{self, MAX_LIST_BYTES, Record};
 use futures_util::future::try_join_all;
 use http::StatusCode;
 use hyper::body::Incoming;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::shared::{leader_addresses, problem_of, read_json};
+use super::keyspace_loads;
+use super::shared::{
+    MAX_VERSION, leader_addresses, number, problem_of, read_json, submit_when_ready, version_base_above,
+};
 use crate::http::all_partitions::{deadline, to_all};
-use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
 use crate::http::json::respond;
 use crate::http::query;
 use crate::router::Router;
-
-/// Versions must stay exact as numbers in JavaScript, also after many restores.
-const MAX_VERSION: u64 = 1 << 52;
-/// Delay before keys are sent again to a partition whose disk is behind.
-const BUSY_DELAY: Duration = Duration::from_millis(20);
 
 /// The status of each partition.
 struct Statuses(Vec<Status>);
@@ -133,13 +129,13 @@ pub(super) async fn load<R: Router>(
     query: Option<&str>,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
-    let [id, step, timeout] = query::parameters(query, ["id", "step", "timeout"])?;
-    let number = |name, text: Option<&str>| {
-        text.and_then(query::whole_number).ok_or_else(|| query::invalid(name, "expected a whole number"))
-    };
+    let [id, step, keyspace, timeout] = query::parameters(query, ["id", "step", "keyspace", "timeout"])?;
     let (id, step, deadline) = (number("id", id)?, number("step", step)?, Instant::now() + edge.timeout(timeout)?);
     let (body, _reservation) = edge.resources.read_body(body, MAX_LIST_BYTES).await?;
     let records = record::decode(body).map_err(|error| Problem::new(Kind::MalformedRequest, error.to_string()))?;
+    if let Some(name) = keyspace {
+        return keyspace_loads::write_rows(edge, name, (id, step), &records, deadline).await;
+    }
     let (map, mut lists) = (edge.map()?, BTreeMap::<PartitionId, Vec<Record>>::new());
     for record in records {
         if record.content.as_ref().is_some_and(|content| !(1..=MAX_VERSION).contains(&content.version)) {
@@ -149,13 +145,10 @@ pub(super) async fn load<R: Router>(
     }
     try_join_all(lists.into_iter().map(|(partition, records)| async move {
         let operation = Operation::Restore(Command::Load { id, step, records });
-        loop {
-            match edge.router.submit(partition.group(), operation.clone(), time_left(deadline)).await {
-                Reply::Restore(status) if status.progress.is_loading(id) => return Ok(()),
-                Reply::Restore(_) => return Err(conflict()),
-                Reply::Refused(Refusal::Busy) if Instant::now() + BUSY_DELAY < deadline => sleep(BUSY_DELAY).await,
-                reply => return Err(problem_of(&reply)),
-            }
+        match submit_when_ready(edge, partition, operation, deadline).await {
+            Reply::Restore(status) if status.progress.is_loading(id) => Ok(()),
+            Reply::Restore(_) => Err(conflict()),
+            reply => Err(problem_of(&reply)),
         }
     }))
     .await?;
@@ -170,11 +163,8 @@ pub(super) async fn finish<R: Router>(
 ) -> Result<Response, Problem> {
     let deadline = deadline(edge, query)?;
     let RestoreFinish { id, highest_version } = read_json(edge, body).await?;
-    if highest_version > MAX_VERSION {
-        return Err(Problem::new(Kind::InvalidJson, format!("`highest_version` must be at most {MAX_VERSION}")));
-    }
     let last_step = Command::Load { id, step: LAST_STEP, records: Vec::new() };
-    let finish = Command::Finish { id, version_base: highest_version + VERSION_GAP };
+    let finish = Command::Finish { id, version_base: version_base_above(highest_version)? };
     let mut statuses = Statuses::of(edge, deadline, |_| Operation::ReadRestore).await?;
     for command in [last_step, finish] {
         if !statuses.have_started(id) {
@@ -218,7 +208,7 @@ fn conflict() -> Problem {
 }
 
 fn not_empty() -> Problem {
-    let detail =
-        "a restore needs a store without keys; use a new store, or restore a part with `--prefix`; nothing was changed";
+    let detail = "a restore needs a store without keys, also in its keyspaces; use a new store, or restore a part with \
+                  `--prefix` or `--keyspace`; nothing was changed";
     Problem::new(Kind::StoreNotEmpty, detail)
 }

@@ -3,19 +3,54 @@
 use std::time::Duration;
 
 use annulus_core::id::PartitionId;
-use annulus_core::lane::Reply;
+use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
-use annulus_http::Problem;
+use annulus_core::partition::restore::VERSION_GAP;
+use annulus_http::{Kind, Problem};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
 
+use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
-use crate::http::failure;
 use crate::http::json::from_json;
+use crate::http::{failure, query};
 use crate::router::Router;
 
 /// Maximum size of a small JSON body.
 const MAX_BODY_BYTES: usize = 4096;
+/// Versions must stay exact as numbers in JavaScript, also after many restores.
+pub(super) const MAX_VERSION: u64 = 1 << 52;
+/// Delay before keys are sent again to a partition whose disk is behind.
+const BUSY_DELAY: Duration = Duration::from_millis(20);
+
+/// Sends an operation of a restore, and repeats it while the partition is busy.
+pub(super) async fn submit_when_ready<R: Router>(
+    edge: &Edge<R>,
+    partition: PartitionId,
+    operation: Operation,
+    deadline: Instant,
+) -> Reply {
+    loop {
+        match edge.router.submit(partition.group(), operation.clone(), time_left(deadline)).await {
+            Reply::Refused(Refusal::Busy) if Instant::now() + BUSY_DELAY < deadline => sleep(BUSY_DELAY).await,
+            reply => return reply,
+        }
+    }
+}
+
+/// Returns the number above which the versions and revisions of restored data continue.
+pub(super) fn version_base_above(highest_version: u64) -> Result<u64, Problem> {
+    if highest_version > MAX_VERSION {
+        return Err(Problem::new(Kind::InvalidJson, format!("`highest_version` must be at most {MAX_VERSION}")));
+    }
+    Ok(highest_version + VERSION_GAP)
+}
+
+/// Parses a required parameter.
+pub(super) fn number(name: &'static str, text: Option<&str>) -> Result<u64, Problem> {
+    text.and_then(query::whole_number).ok_or_else(|| query::invalid(name, "expected a whole number"))
+}
 
 /// Reads a small JSON body. An empty body counts as an object without fields.
 pub(super) async fn read_json<R: Router, T: DeserializeOwned>(

@@ -10,6 +10,7 @@ use crate::partition::keyspace::codec::fields::{
     read_lease, read_name, read_position, read_settings, read_view, write_lease, write_position, write_settings,
     write_view,
 };
+use crate::partition::keyspace::codec::loads::{read_load, write_load};
 use crate::partition::keyspace::model::{End, KeyRange};
 use crate::partition::keyspace::request::{
     Action, ChangesQuery, Command, Comparison, Read, Request, Scan, Target, Txn,
@@ -96,6 +97,10 @@ pub fn write_command(writer: &mut Writer, name: &Name, command: &Command) {
             writer.u8(8);
             writer.list(leases, |writer, lease| write_lease(writer, *lease));
         }
+        Command::Load(load) => {
+            writer.u8(9);
+            write_load(writer, load);
+        }
     }
 }
 
@@ -110,6 +115,7 @@ pub fn read_command(reader: &mut Reader) -> Result<Command> {
         6 => Command::Grant { lease: read_lease(reader)?, ttl_ms: reader.u64()? },
         7 => Command::Revoke(read_lease(reader)?),
         8 => Command::KeepAlive(reader.list(read_lease)?),
+        9 => Command::Load(read_load(reader)?),
         id => return Err(reader.unknown(id)),
     })
 }

@@ -5,6 +5,7 @@ use crate::partition::keyspace::codec::fields::{
     read_head, read_lease, read_name, read_position, read_settings, read_view, write_head, write_lease, write_position,
     write_settings, write_view,
 };
+use crate::partition::keyspace::codec::loads::{read_loaded, write_loaded};
 use crate::partition::keyspace::model::{Event, Item};
 use crate::partition::keyspace::response::{
     ActionResult, Changes, Failure, Header, Outcome, Output, Page, Response, Status,
@@ -101,6 +102,10 @@ fn write_output(writer: &mut Writer, output: &Output) {
             write_position(writer, *next);
             writer.bool(*is_current);
         }
+        Output::Load(loaded) => {
+            writer.u8(11);
+            write_loaded(writer, *loaded);
+        }
     }
 }
 
@@ -130,6 +135,7 @@ fn read_output(reader: &mut Reader) -> Result<Output> {
             next: read_position(reader)?,
             is_current: reader.bool()?,
         }),
+        11 => Output::Load(read_loaded(reader)?),
         id => return Err(reader.unknown(id)),
     })
 }

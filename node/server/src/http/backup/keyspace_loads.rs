@@ -1,0 +1,135 @@
+//! The routes that restore a keyspace. Every request can be repeated.
+//!
+//! ```text
+//!  PUT restore/keyspaces/NAME ─▶ POST restore/keys?keyspace=NAME, for step 0, 1, … ─▶ POST restore/keyspaces/NAME
+//! ```
+
+use annulus_api::backup::{self as api, KeyspaceLoad, KeyspaceLoadBegin, KeyspaceLoadFinish};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::keyspace::{
+    self, Command, Failure, KEYSPACE_LEVEL, Load, LoadMode, Loaded, Output, Request,
+};
+use annulus_core::partition::restore::LAST_STEP;
+use annulus_http::response::empty;
+use annulus_http::{Kind, Problem, Response};
+use annulus_types::keyspace::{HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, Settings};
+use annulus_types::keyspace_record::{Entry, Row};
+use annulus_types::record::Record;
+use http::request::Parts;
+use http::{Method, StatusCode};
+use hyper::body::Incoming;
+use tokio::time::Instant;
+
+use super::shared::{MAX_VERSION, number, problem_of, read_json, submit_when_ready, version_base_above};
+use crate::http::all_partitions::deadline;
+use crate::http::edge::Edge;
+use crate::http::json::respond;
+use crate::http::query;
+use crate::router::Router;
+
+/// Begins, finishes or cancels a load.
+pub(super) async fn handle<R: Router>(
+    edge: &Edge<R>,
+    name: &str,
+    parts: &Parts,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let (name, query) = (name.parse::<Name>().map_err(|error| query::invalid("name", error))?, parts.uri.query());
+    let load = match parts.method {
+        Method::PUT => begin(read_json(edge, body).await?)?,
+        Method::POST => finish(read_json(edge, body).await?)?,
+        _ => {
+            let [id, timeout] = query::parameters(query, ["id", "timeout"])?;
+            submit(edge, &name, Load::Cancel { id: number("id", id)? }, Instant::now() + edge.timeout(timeout)?)
+                .await?;
+            return Ok(empty(StatusCode::NO_CONTENT));
+        }
+    };
+    Ok(respond(&state(&name, submit(edge, &name, load, deadline(edge, query)?).await?)?))
+}
+
+/// Writes keys and leases into a load.
+pub(super) async fn write_rows<R: Router>(
+    edge: &Edge<R>,
+    name: &str,
+    (id, step): (u64, u64),
+    records: &[Record],
+    deadline: Instant,
+) -> Result<Response, Problem> {
+    let name = name.parse::<Name>().map_err(|error| query::invalid("keyspace", error))?;
+    let row = |record| match Entry::decode(record) {
+        Ok((_, Entry::Row(row))) if is_valid(&row) => Ok(row),
+        _ => Err(Problem::new(Kind::MalformedRequest, "a record is not a valid key or lease; nothing was changed")),
+    };
+    let rows = records.iter().map(row).collect::<Result<_, _>>()?;
+    state(&name, submit(edge, &name, Load::Rows { id, step, rows }, deadline).await?)?;
+    Ok(empty(StatusCode::OK))
+}
+
+fn is_valid(row: &Row) -> bool {
+    let is_in_range = |number| (1..=MAX_VERSION).contains(&number);
+    match row {
+        Row::Lease { lease, ttl_ms } => *lease != 0 && ttl_ms.is_none_or(is_in_range),
+        Row::Key { key, state } => {
+            !key.is_empty()
+                && state.iter().flat_map(|it| [it.create_revision, it.mod_revision, it.version]).all(is_in_range)
+        }
+    }
+}
+
+fn begin(KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms }: KeyspaceLoadBegin) -> Result<Load, Problem> {
+    for (field, value, range) in [("quota_bytes", quota_bytes, QUOTA_BYTES), ("history_ms", history_ms, HISTORY_MS)] {
+        if !range.contains(&value) {
+            let detail = format!("`{field}` must be from {} to {}; nothing was changed", range.start(), range.end());
+            return Err(Problem::new(Kind::InvalidJson, detail));
+        }
+    }
+    let mode = match mode {
+        api::LoadMode::New => LoadMode::New,
+        api::LoadMode::Replace => LoadMode::Replace,
+        api::LoadMode::Store => LoadMode::Store,
+    };
+    Ok(Load::Begin { restore, mode, settings: Settings { quota_bytes, history_ms } })
+}
+
+fn finish(KeyspaceLoadFinish { id, tally, highest_version }: KeyspaceLoadFinish) -> Result<Load, Problem> {
+    let tally = tally.parse().map_err(|error| Problem::new(Kind::InvalidJson, format!("`tally`: {error}")))?;
+    Ok(Load::Finish { id, tally, version_base: version_base_above(highest_version)? })
+}
+
+async fn submit<R: Router>(
+    edge: &Edge<R>,
+    name: &Name,
+    load: Load,
+    deadline: Instant,
+) -> Result<keyspace::Response, Problem> {
+    edge.check_level(KEYSPACE_LEVEL, "the restore of a keyspace").await?;
+    let operation = Operation::Keyspace(Request::Write(name.clone(), Command::Load(load)));
+    let partition = edge.map()?.partition_of(name.bytes());
+    match submit_when_ready(edge, partition, operation, deadline).await {
+        Reply::Keyspace(response) => Ok(response),
+        reply => Err(problem_of(&reply)),
+    }
+}
+
+fn state(name: &Name, keyspace::Response { header, result }: keyspace::Response) -> Result<KeyspaceLoad, Problem> {
+    let cause = match result {
+        Ok(Output::Load(Loaded::Loading { id, step })) => return Ok(KeyspaceLoad { id, step, revision: None }),
+        Ok(Output::Load(Loaded::Serving)) => {
+            return Ok(KeyspaceLoad { id: header.id, step: LAST_STEP, revision: Some(header.revision) });
+        }
+        Ok(Output::Load(Loaded::Gone)) => {
+            "its load has expired or was cancelled, or another client has created or restored it; repeat the restore"
+        }
+        Ok(Output::Load(Loaded::Mismatch)) => {
+            "its keys and leases differ from the count or the hash in the backup; run `annulus backup verify`, or \
+             choose another point"
+        }
+        Err(Failure::KeyspaceExists) => "it exists; choose another name with `--as`, or pass `--replace`",
+        Err(Failure::TooManyKeyspaces) => &format!(
+            "its partition has {MAX_PER_PARTITION} keyspaces; use another name, or a store with more partitions"
+        ),
+        _ => return Err(Problem::new(Kind::Internal, "the reply does not match the type of the request")),
+    };
+    Err(Problem::new(Kind::RestoreConflict, format!("the keyspace `{name}` was not restored: {cause}")))
+}
