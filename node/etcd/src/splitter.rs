@@ -1,0 +1,93 @@
+//! Splits the body of a request into messages: gRPC frames, or consecutive JSON objects.
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use crate::format::{Format, PREFIX_BYTES};
+use crate::limits::{MAX_JSON_BYTES, check_frame};
+use crate::status::Status;
+
+/// The received bytes that are not yet returned as messages. A message that arrives in one part is not copied.
+#[derive(Debug)]
+pub struct Splitter {
+    format: Format,
+    buffer: Bytes,
+    object: Object,
+}
+
+/// The progress in a JSON object, so that each byte is examined once.
+#[derive(Debug, Default)]
+struct Object {
+    length: usize,
+    depth: usize,
+    is_in_string: bool,
+}
+
+impl Splitter {
+    /// Creates an empty splitter.
+    pub fn new(format: Format) -> Self {
+        Self { format, buffer: Bytes::new(), object: Object::default() }
+    }
+
+    /// Adds a part of the body.
+    pub fn push(&mut self, part: Bytes) {
+        if self.buffer.is_empty() {
+            self.buffer = part;
+        } else {
+            let mut joined = BytesMut::from(std::mem::take(&mut self.buffer));
+            joined.extend_from_slice(&part);
+            self.buffer = joined.freeze();
+        }
+    }
+
+    /// Returns the number of bytes that it holds.
+    pub fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Returns the next message, if it is complete.
+    pub fn pop(&mut self) -> Result<Option<Bytes>, Status> {
+        let length = if self.format == Format::Grpc { self.find_frame() } else { self.find_object() }?;
+        let message = length.map(|length| self.buffer.split_to(length));
+        if self.buffer.is_empty() {
+            // An idle stream must not keep the allocation.
+            self.buffer = Bytes::new();
+        }
+        Ok(message)
+    }
+
+    fn find_frame(&mut self) -> Result<Option<usize>, Status> {
+        let Some(&[flag, ref length @ ..]) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
+        let length = u32::from_be_bytes(*length) as usize;
+        match flag {
+            0 => check_frame(length)?,
+            1 => return Err(Status::COMPRESSED),
+            _ => return Err(Status::invalid("the body is not a gRPC frame")),
+        }
+        if self.buffer.len() < PREFIX_BYTES + length {
+            return Ok(None);
+        }
+        self.buffer.advance(PREFIX_BYTES);
+        Ok(Some(length))
+    }
+
+    fn find_object(&mut self) -> Result<Option<usize>, Status> {
+        let Self { buffer, object, .. } = self;
+        buffer.advance(buffer.len() - buffer.trim_ascii_start().len());
+        if buffer.first().is_some_and(|byte| *byte != b'{') {
+            return Err(Status::invalid("each request of a stream must be a JSON object"));
+        }
+        while let Some(byte) = buffer.get(object.length) {
+            object.length += 1;
+            match (byte, object.is_in_string) {
+                _ if object.length > MAX_JSON_BYTES => return Err(Status::TOO_LARGE),
+                (b'"', _) => object.is_in_string = !object.is_in_string,
+                (b'\\', true) => object.length += 1,
+                (b'{', false) => object.depth += 1,
+                (b'}', false) if object.depth == 1 => return Ok(Some(std::mem::take(object).length)),
+                (b'}', false) => object.depth -= 1,
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+}
