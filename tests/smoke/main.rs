@@ -2,6 +2,7 @@
 
 mod backups;
 mod compare;
+mod etcd;
 mod keys;
 mod locks;
 mod membership;

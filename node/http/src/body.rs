@@ -8,8 +8,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
+use http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::patience::Patience;
 use crate::unread_parts::{PART_BYTES, UnreadParts};
@@ -20,6 +21,15 @@ pub struct Body {
     inner: Inner,
     /// Counts the parts, for HTTP/2.
     unread: Option<Arc<UnreadParts>>,
+    trailers: Option<Trailers>,
+}
+
+/// The fields that follow a body over HTTP/2.
+#[derive(Debug)]
+pub enum Trailers {
+    Fixed(fn() -> HeaderMap),
+    /// The fields are known only at the end. If the sender is dropped, the response is aborted.
+    Later(oneshot::Receiver<HeaderMap>),
 }
 
 enum Inner {
@@ -43,11 +53,27 @@ impl Body {
 
     /// A body that is produced while the client reads it. An error ends the connection, so that the client notices the missing rest.
     pub fn stream(parts: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Self {
-        Self { inner: Inner::Parts(Box::pin(parts)), unread: None }
+        Self { inner: Inner::Parts(Box::pin(parts)), ..Self::default() }
+    }
+
+    /// The same body, followed by trailers.
+    pub fn with_trailers(self, trailers: Trailers) -> Self {
+        Self { trailers: Some(trailers), ..self }
+    }
+
+    fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.inner = Inner::default();
+        let fields = match &mut self.trailers {
+            None => return Poll::Ready(None),
+            Some(Trailers::Fixed(fields)) => Ok(fields()),
+            Some(Trailers::Later(fields)) => ready!(Pin::new(fields).poll(cx)).map_err(io::Error::other),
+        };
+        self.trailers = None;
+        Poll::Ready(Some(fields.map(Frame::trailers)))
     }
 
     pub(crate) fn of_sink(parts: mpsc::Receiver<Bytes>, patience: Patience) -> Self {
-        Self { inner: Inner::Sink(parts, patience), unread: None }
+        Self { inner: Inner::Sink(parts, patience), ..Self::default() }
     }
 
     /// If this is the body of a sink, returns its parts. The body then never sends anything, and never ends.
@@ -75,7 +101,7 @@ impl Body {
 
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Self {
-        Self { inner: Inner::Whole(bytes), unread: None }
+        Self { inner: Inner::Whole(bytes), ..Self::default() }
     }
 }
 
@@ -93,7 +119,7 @@ impl HttpBody for Body {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Self { inner, unread } = &mut *self;
+        let Self { inner, unread, .. } = &mut *self;
         let part = match inner {
             Inner::Whole(bytes) if bytes.is_empty() => None,
             Inner::Whole(bytes) if unread.is_some() => Some(Ok(bytes.split_to(bytes.len().min(PART_BYTES)))),
@@ -101,21 +127,22 @@ impl HttpBody for Body {
             Inner::Parts(parts) => ready!(parts.as_mut().poll_next(cx)),
             Inner::Sink(parts, _) => ready!(parts.poll_recv(cx)).map(Ok),
         };
+        let Some(part) = part else { return self.poll_trailers(cx) };
         let count = |part| match unread {
             Some(unread) => unread.add(part, matches!(inner, Inner::Sink(..))),
             None => part,
         };
-        Poll::Ready(part.map(|part| part.map(count).map(Frame::data)))
+        Poll::Ready(Some(part.map(count).map(Frame::data)))
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(&self.inner, Inner::Whole(bytes) if bytes.is_empty())
+        self.trailers.is_none() && matches!(&self.inner, Inner::Whole(bytes) if bytes.is_empty())
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
-            Inner::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Inner::Parts(_) | Inner::Sink(..) => SizeHint::default(),
+            Inner::Whole(bytes) if self.trailers.is_none() => SizeHint::with_exact(bytes.len() as u64),
+            _ => SizeHint::default(),
         }
     }
 }

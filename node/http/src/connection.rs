@@ -88,6 +88,8 @@ pub struct Connection {
     unread: Option<Arc<UnreadParts>>,
     /// Notified when hyper has sent the head of a [`Handover`].
     head_sent: Notify,
+    /// See [`Self::go_away`].
+    pub(crate) going_away: Notify,
 }
 
 #[derive(Debug)]
@@ -136,6 +138,7 @@ impl Connection {
             }),
             unread: (!is_http1).then(UnreadParts::new),
             head_sent: Notify::new(),
+            going_away: Notify::new(),
         })
     }
 
@@ -147,6 +150,11 @@ impl Connection {
     /// Counts the connection in another quota from now on, and frees its place in the previous one.
     pub fn replace_place(&self, place: Reservation) {
         self.state().place = Some(place);
+    }
+
+    /// Asks an HTTP/2 client to send further requests on a new connection. Open requests continue.
+    pub fn go_away(&self) {
+        self.going_away.notify_one();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -37,14 +37,19 @@ impl<'a> Exchange<'a> {
         self.fault
     }
 
+    /// Lets a client that is still sending the body read its response, if the connection closes.
+    pub fn linger(&self) {
+        if self.has_body {
+            self.connection.linger();
+        }
+    }
+
     /// The response to send. `is_last` announces that the connection ends after it, because the server is shutting down.
     pub fn finish(self, result: Result<Response, Problem>, is_last: bool) -> Response {
         let mut closes = is_last;
         let mut response = result.unwrap_or_else(|problem| {
             // If the client is still sending the body, the connection cannot be used again.
-            if self.has_body {
-                self.connection.linger();
-            }
+            self.linger();
             closes |= problem.closes();
             problem.into_response()
         });

@@ -37,7 +37,7 @@ mod tls;
 mod unread_parts;
 pub mod upload;
 
-pub use body::Body;
+pub use body::{Body, Trailers};
 pub use connection::{Connection, Stream, Timeouts};
 pub use exchange::Exchange;
 pub use framing::Fault;

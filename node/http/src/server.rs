@@ -31,8 +31,8 @@ use crate::problem::{Kind, Problem};
 use crate::quota::{Quota, Reservation};
 use crate::response::Response;
 
-/// Open requests of one HTTP/2 connection.
-const MAX_STREAMS: u32 = 256;
+/// Open requests of one HTTP/2 connection. A gRPC client opens no second connection, and some need a stream for each watch.
+pub const MAX_STREAMS: u32 = 2304;
 /// Interval of pings on a silent HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for a ping. On a slow link, the ping is queued behind the bodies in flight.
@@ -225,7 +225,7 @@ impl Accepted {
         // hyper's auto builder cannot limit the size of heads.
         let ended = match is_http1 {
             true => Box::pin(serve_http1(stream, service, &connection, stop)).await,
-            false => Box::pin(serve_http2(stream, service, executor, stop)).await.map(|()| None),
+            false => Box::pin(serve_http2(stream, service, executor, &connection, stop)).await.map(|()| None),
         };
         if let Err(error) = &ended {
             tracing::debug!(%error, "a connection ended with an error");
@@ -290,6 +290,7 @@ async fn serve_http2<E, F>(
     stream: TokioIo<TimedStream>,
     service: impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future = F>,
     executor: E,
+    connection: &Connection,
     mut stop: watch::Receiver<bool>,
 ) -> hyper::Result<()>
 where
@@ -299,6 +300,8 @@ where
     let mut http = http2::Builder::new(executor);
     http.timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
+        // The default would end the connection of a client that cancels more than 20 new requests at once.
+        .max_pending_accept_reset_streams(256)
         // A longer head gets a response without a body. `Exchange` finds heads that are only a little too long.
         .max_header_list_size(u32::try_from(2 * MAX_HEAD_BYTES).expect("128 KiB fits"))
         .keep_alive_interval(PING_INTERVAL)
@@ -306,12 +309,12 @@ where
     let mut serving = std::pin::pin!(http.serve_connection(stream, service));
     tokio::select! {
         biased;
-        ended = &mut serving => ended,
-        () = stopped(&mut stop) => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
-        }
+        ended = &mut serving => return ended,
+        () = stopped(&mut stop) => {}
+        () = connection.going_away.notified() => {}
     }
+    serving.as_mut().graceful_shutdown();
+    serving.await
 }
 
 /// The reason why hyper could not parse the head of a request.

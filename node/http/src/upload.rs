@@ -53,19 +53,25 @@ pub async fn read(mut body: impl BorrowMut<Incoming>, limits: Limits<'_>) -> Res
 /// Discards the rest of a rejected request's body if it is short. Otherwise the problem announces that the connection closes: without
 /// that, the client would send its next write on it, and not learn the outcome.
 pub async fn discard(parts: &Parts, body: &mut Incoming, problem: Problem) -> Problem {
-    if problem.closes() || body.is_end_stream() || parts.version == Version::HTTP_2 {
-        return problem;
+    if problem.closes() || skip(parts, body).await { problem } else { problem.closing() }
+}
+
+/// Discards the rest of a body if it is short. Returns whether the connection can serve another request.
+pub async fn skip(parts: &Parts, body: &mut Incoming) -> bool {
+    if body.is_end_stream() || parts.version == Version::HTTP_2 {
+        return true;
     }
     // Reading would ask the client for a body that it has not sent yet.
     if parts.headers.contains_key(EXPECT) || body.size_hint().lower() > DISCARDED_BYTES as u64 {
-        return problem.closing();
+        return false;
     }
     let rest = timeout(DISCARD_TIMEOUT, Limited::new(body, DISCARDED_BYTES).collect()).await;
-    if matches!(rest, Ok(Ok(_))) { problem } else { problem.closing() }
+    matches!(rest, Ok(Ok(_)))
 }
 
 /// The pace of a body.
-struct Pace {
+#[derive(Debug)]
+pub struct Pace {
     timeout: Duration,
     deadline: Instant,
     /// Bytes since the deadline was set.
@@ -73,18 +79,26 @@ struct Pace {
 }
 
 impl Pace {
-    fn new(timeout: Duration) -> Self {
+    /// Starts the time for the next [`PACE_BYTES`].
+    pub fn new(timeout: Duration) -> Self {
         Self { timeout, deadline: Instant::now() + timeout, recent: 0 }
     }
 
-    fn count(&mut self, bytes: usize) {
+    /// Returns the time at which the body has stalled.
+    pub fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Counts received bytes.
+    pub fn count(&mut self, bytes: usize) {
         self.recent += bytes;
         if self.recent >= PACE_BYTES {
             *self = Self::new(self.timeout);
         }
     }
 
-    fn too_slow(&self, total: usize) -> Problem {
+    /// Returns the problem of a body that has stalled after `total` bytes.
+    pub fn too_slow(&self, total: usize) -> Problem {
         let (recent, seconds) = (self.recent, self.timeout.as_secs());
         let detail = format!(
             "the body stalled: {recent} bytes arrived within {seconds}s, {total} in all; a body may take longer if {PACE_BYTES} bytes \

@@ -60,8 +60,8 @@ impl Default for Metrics {
     }
 }
 
-/// Number of routes in the metrics.
-pub const ROUTES: usize = Route::ALL.len();
+/// Number of routes in the metrics. The calls of the etcd API follow the others.
+pub const ROUTES: usize = Route::ALL.len() + annulus_etcd::Method::COUNT;
 /// Values of the `method` label.
 const METHODS: [&str; 6] = ["GET", "PUT", "DELETE", "HEAD", "POST", "other"];
 

@@ -74,7 +74,7 @@ async fn every_stream_can_be_a_watch_and_sidecars_limit_their_watches() {
     let address = store.addresses(&[0]).remove(0);
     let (mut sender, mut watches) = (connect(&address).await, Vec::new());
     // The connection advertises this number of streams.
-    for _ in 0..256 {
+    for _ in 0..annulus_http::server::MAX_STREAMS {
         watches.push(watch(&mut sender, "key=a").await.unwrap());
     }
     watches.clear();

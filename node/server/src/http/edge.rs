@@ -1,12 +1,12 @@
 //! The state of one port of one I/O thread, and the checks that several handlers share.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_api::header::{self, CLUSTER};
-use annulus_core::id::{ClusterId, GroupId};
+use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::map::Map;
 use annulus_http::response::Response;
 use annulus_http::{Kind, Problem};
@@ -24,6 +24,9 @@ use crate::transactions::Transactions;
 /// Maximum time for which a request waits until a new store has a format level, and the interval of its checks.
 const FIRST_LEVEL_WAIT: Duration = Duration::from_secs(2);
 const FIRST_LEVEL_POLL: Duration = Duration::from_millis(10);
+/// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
+const POLICY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One port of one I/O thread.
 pub(super) struct Edge<R> {
@@ -34,6 +37,7 @@ pub(super) struct Edge<R> {
     epoch: RefCell<(u64, HeaderValue)>,
     /// Cached id of this member's store, and its text form.
     cluster: RefCell<(Option<ClusterId>, String)>,
+    member: OnceCell<MemberId>,
     pub(super) lookups: Lookups,
     pub(super) transactions: Transactions<R>,
     shutdown: Receiver<bool>,
@@ -44,7 +48,7 @@ impl<R: Router> Edge<R> {
         let epoch = RefCell::new((0, HeaderValue::from(0)));
         let transactions = Transactions::new(Rc::clone(&router), Arc::clone(&resources.metrics));
         let (lookups, cluster) = (Lookups::default(), RefCell::default());
-        Self { port, router, resources, epoch, cluster, lookups, transactions, shutdown }
+        Self { port, router, resources, epoch, cluster, member: OnceCell::new(), lookups, transactions, shutdown }
     }
 
     /// Returns the current map, or the problem `not-bootstrapped`.
@@ -71,6 +75,26 @@ impl<R: Router> Edge<R> {
             "{what} works only when all members run a release that supports it, and some do not yet; nothing was changed"
         );
         Err(Problem::new(Kind::UpdateUnfinished, detail).with("format_level", level))
+    }
+
+    /// Waits until a member that has just started or joined knows the policy.
+    pub(super) async fn wait_for_policy(&self) -> Result<(), Problem> {
+        let mut waited = Duration::ZERO;
+        while self.resources.security.awaits_policy(|| self.router.map()) {
+            if waited >= POLICY_TIMEOUT {
+                let detail =
+                    "this member has not received the store's policy yet; try another member; nothing was changed";
+                return Err(Problem::temporary(Kind::NotReady, detail));
+            }
+            sleep(POLICY_INTERVAL).await;
+            waited += POLICY_INTERVAL;
+        }
+        Ok(())
+    }
+
+    /// Returns the id of this member.
+    pub(super) fn member(&self) -> MemberId {
+        *self.member.get_or_init(|| self.router.status().id)
     }
 
     /// Returns a receiver that becomes true at shutdown.

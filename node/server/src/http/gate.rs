@@ -17,7 +17,7 @@
 //! ServiceAccount tokens are verified with the public keys of the Kubernetes API server. A TokenReview would notice
 //! deleted pods, but an outage of the API server would then also stop the store.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -43,6 +43,8 @@ pub(super) struct Gate {
     port: Port,
     transport: Transport,
     last: RefCell<Option<Identified>>,
+    /// Number of streams and waiting calls of the etcd API.
+    pub(super) long_calls: Cell<u32>,
 }
 
 struct Identified {
@@ -61,12 +63,20 @@ pub(super) struct Rejected {
 
 impl Gate {
     pub(super) fn new(port: Port, transport: Transport) -> Self {
-        Self { port, transport, last: RefCell::default() }
+        Self { port, transport, last: RefCell::default(), long_calls: Cell::new(0) }
     }
 
     /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.
     pub(super) fn is_system(&self) -> bool {
         matches!(self.transport, Transport::Tls(Some(Peer { role: Role::Member | Role::Operator, .. })))
+    }
+
+    pub(super) fn is_tls(&self) -> bool {
+        matches!(self.transport, Transport::Tls(_))
+    }
+
+    pub(super) fn has_certificate(&self) -> bool {
+        matches!(self.transport, Transport::Tls(Some(_)))
     }
 
     pub(super) fn certificate_expires_soon(&self) -> bool {
@@ -101,7 +111,19 @@ impl Gate {
         }
     }
 
-    fn check_transport(&self, policy: &InEffect) -> Result<(), Problem> {
+    /// Checks the transport and the credentials of an etcd call. An open store also rejects invalid credentials, because their
+    /// caller would otherwise get another keyspace.
+    pub(super) fn identify_strictly(&self, policy: &InEffect, authorization: &[u8]) -> Result<Rc<Caller>, Rejected> {
+        self.check_transport(policy).map_err(|problem| Rejected { reason: problem.detail().to_owned(), problem })?;
+        let reason = match self.caller_of(policy, authorization, policy.clients == Clients::Open) {
+            Ok(caller) if caller.subject().is_some() || !self.has_certificate() => return Ok(caller),
+            Ok(_) => "the certificate has expired, or its common name is invalid".to_owned(),
+            Err(reason) => reason,
+        };
+        Err(Rejected { problem: unauthenticated(), reason })
+    }
+
+    pub(super) fn check_transport(&self, policy: &InEffect) -> Result<(), Problem> {
         let is_required = match self.port {
             Port::Client => policy.tls.clients == ClientTls::Required,
             Port::Admin => policy.tls.members == MemberTlsStep::Required,
@@ -125,6 +147,10 @@ impl Gate {
         if values.next().is_some() {
             return Err("the request has `Authorization` more than once".to_owned());
         }
+        self.caller_of(policy, authorization, is_open)
+    }
+
+    fn caller_of(&self, policy: &InEffect, authorization: &[u8], is_open: bool) -> Result<Rc<Caller>, String> {
         let mut last = self.last.borrow_mut();
         // Behind a proxy, the last token can be that of another client.
         let is_same = |last: &&Identified| {

@@ -21,6 +21,7 @@ mod cursor;
 mod deadline;
 mod delete_prefix;
 mod edge;
+mod etcd;
 mod evict;
 mod failure;
 mod fence;

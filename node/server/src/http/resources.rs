@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use tokio::sync::{Mutex, Semaphore};
 
+use super::etcd::quotas::Quotas;
 use super::limits::{Limits, ReplyMemory};
 use super::watch::hub::Hub;
 use crate::metrics::Metrics;
@@ -31,6 +32,7 @@ pub struct Resources {
     pub(super) admin_connections: Quota,
     pub(super) lock_waits: Quota,
     pub(super) watches: Hub,
+    pub(super) etcd: Quotas,
     /// Held while this member creates a moment.
     pub(super) new_moment: Mutex<()>,
     pub(super) backup_parts: Arc<Semaphore>,
@@ -46,11 +48,10 @@ impl Resources {
             budgets.register(&metrics);
         }
         let http = &metrics.http;
+        let bodies = Quota::new(limits.max_bytes_in_flight, http.bytes_in_flight.clone());
         Arc::new(Self {
-            memory: Memory {
-                quota: Quota::new(limits.max_bytes_in_flight, http.bytes_in_flight.clone()),
-                server: SERVER,
-            },
+            etcd: Quotas::new(limits.watches.max_open, bodies.clone()),
+            memory: Memory { quota: bodies, server: SERVER },
             replies: ReplyMemory::new(limits.max_reply_bytes),
             client_connections: Quota::new(limits.max_connections, http.client_connections.clone()),
             admin_connections: Quota::new(limits.max_admin_connections, http.admin_connections.clone()),

@@ -1,6 +1,6 @@
 //! Serves connections: routes each request, checks access, and calls its handler.
 //!
-//! Every response passes through `Edge::respond`. Add response headers for all routes there.
+//! Every response except those of `etcd` passes through `Edge::respond`. Add response headers for all routes there.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use http::{Method, Request};
 use hyper::body::Incoming;
 use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::caller::Caller;
 use super::check;
@@ -29,16 +29,13 @@ use super::port::Port;
 use super::resources::{Resources, SERVER};
 use super::watch::cors;
 use super::{
-    admin, backup, delete_prefix, evict, history, keyspaces, kv, lock, lock_view, members, openapi, plan, policy,
+    admin, backup, delete_prefix, etcd, evict, history, keyspaces, kv, lock, lock_view, members, openapi, plan, policy,
     probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
 };
 use crate::metrics::Metrics;
 use crate::router::Router;
 use crate::security::audit::Event;
 
-/// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
-const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
-const POLICY_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of characters of a path in an error or in the audit log.
 const SHOWN_PATH: usize = 200;
 
@@ -95,9 +92,14 @@ impl<R: Router + 'static> Edge<R> {
         };
         let Ok(Ok((accepted, transport))) = opened else { return };
         let gate = Rc::new(Gate::new(self.port, transport));
-        let handler = |connection: Arc<Connection>, request| {
+        let handler = |connection: Arc<Connection>, request: Request<Incoming>| {
             let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
-            async move { Ok(edge.respond(&gate, &connection, request).await) }
+            async move {
+                Ok(match annulus_etcd::Method::of(request.uri().path()).filter(|_| edge.port == Port::Client) {
+                    Some(call) => Box::pin(etcd::serve::respond(&edge, (&gate, &connection), call, request)).await,
+                    None => edge.respond(&gate, &connection, request).await,
+                })
+            }
         };
         accepted.serve(timeouts, LocalExecutor, self.shutdown(), handler).await;
     }
@@ -181,20 +183,6 @@ impl<R: Router + 'static> Edge<R> {
             Some(Ok(claim)) => caller.hide_holders(claim.lock.bytes(), problem),
             _ => problem,
         })
-    }
-
-    async fn wait_for_policy(&self) -> Result<(), Problem> {
-        let mut waited = Duration::ZERO;
-        while self.resources.security.awaits_policy(|| self.router.map()) {
-            if waited >= POLICY_TIMEOUT {
-                let detail =
-                    "this member has not received the store's policy yet; try another member; nothing was changed";
-                return Err(Problem::temporary(Kind::NotReady, detail));
-            }
-            sleep(POLICY_INTERVAL).await;
-            waited += POLICY_INTERVAL;
-        }
-        Ok(())
     }
 
     /// Checks the path, the method, and the headers that apply to all routes.

@@ -2,6 +2,7 @@
 
 mod admin;
 mod connections;
+mod etcd;
 mod evict;
 mod fences;
 mod history;
@@ -212,6 +213,7 @@ impl Router for Fake {
             | Operation::Moment(_)
             | Operation::Restore(_)
             | Operation::Check(_)
+            | Operation::Keyspace(_)
             | Operation::ScanMany { .. }
             | Operation::ReadRestore => {
                 panic!("a test scripts these")

@@ -28,11 +28,11 @@ const CONCURRENCY: usize = 128;
 /// The watches of a member.
 #[derive(Debug)]
 pub(crate) struct Hub {
-    pub(super) open: Quota,
+    pub(in crate::http) open: Quota,
     /// HTTP/1 connections that serve a watch.
-    pub(super) connections: Quota,
+    pub(in crate::http) connections: Quota,
     /// Memory for large events.
-    pub(super) memory: Quota,
+    pub(in crate::http) memory: Quota,
     /// Memory for the responses to catch-ups and resets.
     pub(super) replies: ReplyMemory,
     /// The feed, while there are watches and for a short time after.

@@ -1,0 +1,271 @@
+//! The context of one call: its keyspace, its rights and its deadline.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus_core::id::{ClusterId, GroupId};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::Consistency;
+use annulus_core::partition::keyspace::{
+    self, Command, Failure, Header, KEYSPACE_LEVEL, Name, Output, Read, Request, Settings, View,
+};
+use annulus_etcd::messages::ResponseHeader;
+use annulus_etcd::{Code, Format, Message, Status, parse_timeout};
+use annulus_http::response::content;
+use annulus_http::server::MAX_STREAMS;
+use annulus_http::{Body, Problem, Response, Trailers};
+use bytes::Bytes;
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+use tokio::time::{Instant, sleep};
+use twox_hash::XxHash3_64;
+
+use super::credentials::Credentials;
+use super::errors;
+use crate::http::caller::KeyspaceAccess;
+use crate::http::deadline::time_left;
+use crate::http::edge::Edge;
+use crate::http::gate::Gate;
+use crate::router::{Leadership, Router};
+
+pub(super) static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+static HAS_LEADER_IN_JSON: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
+
+/// Maximum number of streams and waiting calls of one connection. With all its streams in use, a client would hang.
+const MAX_LONG_CALLS: u32 = MAX_STREAMS - 256;
+/// Interval at which a long call checks its credentials and its leader.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A call that requires a leader tolerates an election of this number of checks.
+const LEADER_CHECKS: u32 = 40;
+const LEADER_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A call whose caller may read its keyspace.
+pub(super) struct Call<R> {
+    pub(super) edge: Rc<Edge<R>>,
+    pub(super) name: Name,
+    pub(super) group: GroupId,
+    pub(super) format: Format,
+    credentials: Credentials,
+    may_write: bool,
+    creates: bool,
+    requires_leader: bool,
+    deadline: Option<Instant>,
+    /// Hash of the store's id and the keyspace's name.
+    identity: u64,
+}
+
+/// One of the long calls of a connection.
+pub(super) struct Place(Rc<Gate>);
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.long_calls.update(|calls| calls - 1);
+    }
+}
+
+impl<R> Clone for Call<R> {
+    fn clone(&self) -> Self {
+        Self { edge: Rc::clone(&self.edge), name: self.name.clone(), credentials: self.credentials.clone(), ..*self }
+    }
+}
+
+impl<R: Router> Call<R> {
+    /// Checks the credentials, the metadata and the format level.
+    pub(super) async fn start(
+        edge: &Rc<Edge<R>>,
+        credentials: Credentials,
+        format: Format,
+        headers: &HeaderMap,
+    ) -> Result<Self, Status> {
+        let convert = |problem| errors::of_problem(&edge.resources, &problem);
+        let KeyspaceAccess { name, may_write, creates } = credentials.keyspace(&edge.resources)?;
+        let timeout = headers.get(&GRPC_TIMEOUT).map(|value| parse_timeout(value.as_bytes())).transpose()?;
+        let map = edge.map().map_err(convert)?;
+        if map.level < KEYSPACE_LEVEL {
+            edge.check_level(KEYSPACE_LEVEL, "the etcd API").await.map_err(convert)?;
+        }
+        let has_leader = headers.get(if format == Format::Grpc { &HAS_LEADER } else { &HAS_LEADER_IN_JSON });
+        let call = Self {
+            edge: Rc::clone(edge),
+            group: map.partition_of(name.bytes()).group(),
+            identity: identity(map.cluster, &name),
+            name,
+            format,
+            credentials,
+            may_write,
+            creates,
+            requires_leader: has_leader.is_some_and(|value| value == "true"),
+            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+        };
+        call.check_leader().await?;
+        Ok(call)
+    }
+
+    /// Returns the same call without the client's deadline.
+    pub(super) fn detached(&self) -> Self {
+        Self { deadline: None, ..self.clone() }
+    }
+
+    /// Returns the time for one request to the partition.
+    pub(super) fn timeout(&self) -> Duration {
+        self.at_most(self.edge.resources.limits.default_timeout)
+    }
+
+    /// Shortens a time to the deadline of the client.
+    pub(super) fn at_most(&self, limit: Duration) -> Duration {
+        self.deadline.map_or(limit, |deadline| time_left(deadline).min(limit))
+    }
+
+    /// Counts a problem in the metrics, and converts it.
+    pub(super) fn problem(&self, problem: &Problem) -> Status {
+        errors::of_problem(&self.edge.resources, problem)
+    }
+
+    /// Sends a request to the keyspace. A write is visible to all linearizable reads when this returns.
+    pub(super) async fn submit(&self, request: Request) -> Result<keyspace::Response, Status> {
+        if matches!(request, Request::Write(..)) && !self.may_write {
+            return Err(self.credentials.forbid(&self.edge.resources, "the subject may only read its keyspace"));
+        }
+        let copy =
+            (self.creates || matches!(request, Request::Read(_, _, Consistency::Stale))).then(|| request.clone());
+        let mut response = self.send(request, self.timeout()).await?;
+        if let (Err(Failure::NoKeyspace), Some(request)) = (&response.result, copy) {
+            response = Box::pin(self.send_to_new_keyspace(request)).await?;
+        }
+        if let Ok(Output::Txn(outcome)) = &response.result
+            && let Some(view) = outcome.unfinished(&response.header)
+        {
+            response.header.revision = outcome.revision;
+            Box::pin(self.await_view(view)).await.map_err(|status| errors::after_write(&status))?;
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<(Header, Output), Status> {
+        let response = self.submit(Request::Read(self.name.clone(), read, consistency)).await?;
+        Ok((response.header, response.result?))
+    }
+
+    pub(super) async fn write(&self, command: Command) -> Result<(Header, Output), Status> {
+        let response = self.submit(Request::Write(self.name.clone(), command)).await?;
+        Ok((response.header, response.result?))
+    }
+
+    async fn send(&self, request: Request, timeout: Duration) -> Result<keyspace::Response, Status> {
+        match self.edge.router.submit(self.group, Operation::Keyspace(request), timeout).await {
+            Reply::Keyspace(response) => Ok(response),
+            reply => Err(errors::of_reply(&self.edge.resources, &reply)),
+        }
+    }
+
+    /// Repeats a request that had no effect, because the keyspace must be created or has not reached the replica.
+    async fn send_to_new_keyspace(&self, mut request: Request) -> Result<keyspace::Response, Status> {
+        if self.creates {
+            let create = Request::Write(self.name.clone(), Command::Create(Settings::default()));
+            match self.send(create, self.timeout()).await?.result {
+                Ok(_) | Err(Failure::KeyspaceExists) => {}
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+        if let Request::Read(_, _, consistency) = &mut request {
+            *consistency = Consistency::Linearizable;
+        }
+        self.send(request, self.timeout()).await
+    }
+
+    async fn await_view(&self, view: View) -> Result<Output, Status> {
+        let request = Request::Read(self.name.clone(), Read::Await(view), Consistency::Linearizable);
+        Ok(self.send(request, self.at_most(self.edge.resources.limits.max_timeout)).await?.result?)
+    }
+
+    /// Returns the header of a response.
+    pub(super) fn header(&self, header: &Header) -> Option<ResponseHeader> {
+        Some(ResponseHeader {
+            // It is never 0, and fits into a double.
+            cluster_id: XxHash3_64::oneshot_with_seed(self.identity, &header.id.to_le_bytes()) >> 11 | 1,
+            member_id: self.edge.member().get(),
+            revision: header.revision.cast_signed(),
+            raft_term: header.term,
+        })
+    }
+
+    /// Returns the only response of the call.
+    pub(super) fn respond(&self, message: &dyn Message) -> Result<Response, Status> {
+        self.respond_encoded(self.format.single(message))
+    }
+
+    pub(super) fn respond_encoded(&self, body: Bytes) -> Result<Response, Status> {
+        let held = self.edge.resources.memory.hold(body).map_err(|problem| self.problem(&problem))?;
+        Ok(success(self.format, held.into()))
+    }
+
+    /// Checks that the credentials are still valid for this keyspace, and still allow writes if they did.
+    pub(super) fn check_access(&self) -> Result<(), Status> {
+        let access = self.credentials.keyspace(&self.edge.resources)?;
+        if access.name != self.name {
+            return Err(self.credentials.forbid(&self.edge.resources, "the subject now has another keyspace"));
+        }
+        if self.may_write && !access.may_write {
+            return Err(Status::new(Code::Unavailable, "the rights of the subject have changed; start the call again"));
+        }
+        Ok(())
+    }
+
+    async fn check_leader(&self) -> Result<(), Status> {
+        let router = &self.edge.router;
+        let is_leaderless =
+            || router.map().is_none_or(|map| router.leadership(&map, self.group) == Leadership::Leaderless);
+        for _ in 0..LEADER_CHECKS {
+            if !self.requires_leader || !is_leaderless() {
+                return Ok(());
+            }
+            sleep(LEADER_INTERVAL).await;
+        }
+        Err(Status::NO_LEADER)
+    }
+
+    /// Waits until a long call must end, and returns its error.
+    pub(super) async fn interrupted(&self) -> Status {
+        let checking = async {
+            while self.deadline.is_none_or(|deadline| Instant::now() < deadline) {
+                sleep(self.at_most(CHECK_INTERVAL)).await;
+                self.check_access()?;
+                self.check_leader().await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            checked = checking => checked.err().unwrap_or(Status::DEADLINE_EXCEEDED),
+            () = self.edge.stopped() => Status::STOPPED,
+        }
+    }
+
+    /// Counts the call as a long one of its connection.
+    pub(super) fn occupy(&self) -> Result<Place, Status> {
+        let gate = &self.credentials.gate;
+        if gate.long_calls.get() >= MAX_LONG_CALLS {
+            let text =
+                format!("the limit is {MAX_LONG_CALLS} streams and waiting calls for one connection; open another one");
+            return Err(Status::new(Code::ResourceExhausted, text));
+        }
+        gate.long_calls.update(|calls| calls + 1);
+        Ok(Place(Rc::clone(gate)))
+    }
+}
+
+fn identity(store: ClusterId, name: &Name) -> u64 {
+    XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&store.0), name.bytes())
+}
+
+/// Returns the response of a successful call.
+pub(super) fn success(format: Format, body: Body) -> Response {
+    let body = if format == Format::Grpc { body.with_trailers(Trailers::Fixed(success_trailers)) } else { body };
+    content(format.content_type(), body)
+}
+
+pub(super) fn success_trailers() -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(&GRPC_STATUS, const { HeaderValue::from_static("0") });
+    trailers
+}

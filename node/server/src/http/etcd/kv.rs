@@ -1,0 +1,102 @@
+//! The KV service. Range, Put and DeleteRange are transactions with one operation.
+
+use annulus_core::partition::Consistency;
+use annulus_core::partition::keyspace::{Command, Failure, Outcome, Output, Request};
+use annulus_etcd::messages::{CompactionRequest, HeaderResponse, ResponseHeader, TxnRequest, TxnResponse};
+use annulus_etcd::{Format, Method, Plan, Results, Shape, Status};
+use annulus_http::Response;
+
+use super::call::Call;
+use super::errors;
+use super::reader::Reader;
+use super::requests::Requests;
+use crate::router::Router;
+
+/// A response with items up to this size is read completely before it is sent. Then a failure can still be reported as an error.
+const WHOLE_BYTES: usize = 64 * 1024;
+
+/// Serves Range, Put, DeleteRange and Txn.
+pub(super) async fn handle<R: Router>(
+    call: &Call<R>,
+    method: Method,
+    requests: &mut Requests,
+) -> Result<Response, Status> {
+    let Plan { txn, shape, consistency, memory_bytes } = match method {
+        Method::Range => Plan::range(requests.only().await?),
+        Method::Put => Plan::put(requests.only().await?),
+        Method::DeleteRange => Plan::delete(requests.only().await?),
+        _ => Plan::txn(requests.only().await?),
+    }?;
+    requests.reserve(memory_bytes)?;
+    let is_write = txn.writes();
+    let response = call.submit(Request::txn(call.name.clone(), txn, consistency)).await?;
+    let (header, outcome) = (call.header(&response.header), outcome(&shape, response.result)?);
+    if shape.is_only_header() {
+        return call.respond(&HeaderResponse { header });
+    }
+    let (results, reader) = results(call, consistency, shape, outcome)?;
+    if results.is_complete() {
+        return Ok(reader.respond(results.into_bytes(call.format, header)));
+    }
+    Box::pin(respond_with_pages(results, reader, call.format, header)).await.map_err(|status| late(is_write, status))
+}
+
+/// Runs a transaction whose response fits into memory.
+pub(super) async fn txn<R: Router>(call: &Call<R>, request: TxnRequest) -> Result<TxnResponse, Status> {
+    let Plan { txn, shape, consistency, .. } = Plan::txn(request)?;
+    let is_write = txn.writes();
+    let response = call.submit(Request::txn(call.name.clone(), txn, consistency)).await?;
+    let outcome = outcome(&shape, response.result)?;
+    let (mut results, mut reader) = results(call, consistency, shape, outcome)?;
+    Box::pin(results.measure(&mut reader)).await.map_err(|status| late(is_write, status))?;
+    Box::pin(results.load(&mut reader)).await.map_err(|status| late(is_write, status))?;
+    results.into_message(call.header(&response.header)).response_txn.ok_or(Status::UNEXPECTED_OUTPUT)
+}
+
+pub(super) async fn compact<R: Router>(call: &Call<R>, request: CompactionRequest) -> Result<Response, Status> {
+    let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
+    let (header, _) = call.write(Command::Compact(revision)).await?;
+    call.respond(&HeaderResponse { header: call.header(&header) })
+}
+
+fn outcome(shape: &Shape, result: Result<Output, Failure>) -> Result<Outcome, Status> {
+    match result {
+        Ok(Output::Txn(outcome)) => Ok(outcome),
+        Ok(_) => Err(Status::UNEXPECTED_OUTPUT),
+        Err(Failure::KeyAndLeaseNotFound) if shape.is_put() => Err(Status::LEASE_NOT_FOUND),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Reserves the memory for an outcome. Without room, its pages are dropped, and read again when there is some.
+fn results<R: Router>(
+    call: &Call<R>,
+    consistency: Consistency,
+    shape: Shape,
+    mut outcome: Outcome,
+) -> Result<(Results, Reader<R>), Status> {
+    let mut reader = Reader::new(call, consistency);
+    let will_read = outcome.results.iter().flat_map(|result| &result.page).any(|page| page.next.is_some());
+    if !reader.try_reserve(Results::memory_bytes(&outcome), will_read) {
+        outcome.results.iter_mut().for_each(|result| result.page = None);
+    }
+    Ok((Results::new(shape, outcome)?, reader))
+}
+
+async fn respond_with_pages<R: Router>(
+    mut results: Results,
+    mut reader: Reader<R>,
+    format: Format,
+    header: Option<ResponseHeader>,
+) -> Result<Response, Status> {
+    if results.measure(&mut reader).await? > WHOLE_BYTES {
+        return Ok(reader.stream(results.into_parts(format, header)?));
+    }
+    results.load(&mut reader).await?;
+    Ok(reader.respond(results.into_bytes(format, header)))
+}
+
+/// Converts an error that occurs after the transaction has run.
+fn late(is_write: bool, status: Status) -> Status {
+    if is_write { errors::after_write(&status) } else { status }
+}

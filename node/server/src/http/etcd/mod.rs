@@ -1,0 +1,24 @@
+//! The etcd API on the client port, as gRPC and as JSON. [`annulus_etcd`] has the protocol.
+//!
+//! ```text
+//!  serve ─▶ credentials ─▶ call ─▶ kv · lease · watch · concurrency · cluster ─▶ Router
+//!                       requests ─▶┘            └─▶ responses
+//! ```
+//!
+//! # Invariants
+//!
+//! - The credentials select the keyspace, and a call uses no other one.
+//! - No write is sent again after an unknown outcome. The client gets `Unavailable`.
+//! - A call with one small request and one small response needs no task, channel or timer of its own.
+
+mod call;
+mod cluster;
+mod credentials;
+mod errors;
+mod kv;
+mod lease;
+pub(super) mod quotas;
+mod reader;
+mod requests;
+mod responses;
+pub(super) mod serve;

@@ -1,0 +1,191 @@
+//! Checks the head of a call, and passes the call to its handler.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use annulus_api::route::Route;
+use annulus_etcd::messages::Empty;
+use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
+use annulus_http::{Connection, Exchange, Fault, Kind, Problem, Response, upload};
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{Request, Version};
+use hyper::body::Incoming;
+
+use super::call::Call;
+use super::credentials::Credentials;
+use super::requests::Requests;
+use super::{cluster, errors, kv, lease, responses};
+use crate::http::edge::Edge;
+use crate::http::gate::Gate;
+use crate::http::headers::Headers;
+use crate::router::Router;
+
+/// Largest body of a call that needs no credentials, and of renewals over HTTP/1.
+const SMALL_BODY_BYTES: usize = 32 * 1024;
+
+/// A request for a path of the etcd API.
+struct Received<'a, R> {
+    edge: &'a Rc<Edge<R>>,
+    method: Method,
+    format: Format,
+    parts: Parts,
+    /// `None` after it is read, or passed to [`Requests`].
+    body: Option<Incoming>,
+}
+
+/// Responds to one call.
+pub(in crate::http) async fn respond<R: Router>(
+    edge: &Rc<Edge<R>>,
+    (gate, connection): (&Rc<Gate>, &Connection),
+    (method, format): (Method, Format),
+    request: Request<Incoming>,
+) -> Response {
+    let (started, exchange) = (Instant::now(), Exchange::new(connection, &request));
+    let (parts, body) = request.into_parts();
+    let credentials = Credentials::new(Rc::clone(gate), connection.source(), method, &parts.headers);
+    let mut received = Received { edge, method, format, parts, body: Some(body) };
+    let result = received.handle(credentials, exchange.fault()).await;
+    let is_http1_watch = matches!(method, Method::Watch | Method::Observe) && received.parts.version < Version::HTTP_2;
+    if is_http1_watch
+        && result.is_ok()
+        && let Some(place) = edge.resources.watches.connections.take(1)
+    {
+        connection.replace_place(place);
+    }
+    let http_status = result.as_ref().map_or_else(|status| status.code.http().0, |response| response.status().as_u16());
+    let response = result.unwrap_or_else(|status| responses::failure(received.format, method, &status));
+    let mut closes = exchange.fault().is_some();
+    if let Some(body) = &mut received.body {
+        closes = closes || !Box::pin(upload::skip(&received.parts, body)).await;
+        exchange.linger();
+    }
+    // A gRPC client keeps its connection for months, and sends its new certificate only on another one.
+    if gate.certificate_expires_soon() {
+        connection.go_away();
+        closes = true;
+    }
+    let row = (Route::ALL.len() + method as usize, method.name());
+    edge.resources.metrics.http.observe(row, &received.parts.method, http_status, started.elapsed());
+    exchange.finish(Ok(response), closes || edge.resources.is_leaving())
+}
+
+impl<R: Router> Received<'_, R> {
+    async fn handle(&mut self, credentials: Credentials, fault: Option<Fault>) -> Result<Response, Status> {
+        let Self { edge, method, format, .. } = *self;
+        let convert = |problem| errors::of_problem(&edge.resources, &problem);
+        self.check_protocol()?;
+        check_headers(&self.parts, fault).map_err(convert)?;
+        if !matches!(method, Method::Health | Method::Version) {
+            edge.wait_for_policy().await.map_err(convert)?;
+        }
+        if matches!(method, Method::Health | Method::Version | Method::Authenticate | Method::Other)
+            || (method == Method::MemberList && credentials.are_missing(&edge.resources))
+        {
+            return Box::pin(self.handle_anonymous(credentials)).await;
+        }
+        let is_tls = credentials.gate.is_tls();
+        let call = Call::start(edge, credentials, format, &self.parts.headers).await?;
+        let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
+        let mut requests = self.requests(limit).await?;
+        match method {
+            Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
+                kv::handle(&call, method, &mut requests).await
+            }
+            // Boxed, because a future is as large as its largest handler.
+            _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
+        }
+    }
+
+    fn check_protocol(&mut self) -> Result<(), Status> {
+        let Parts { method, version, headers, .. } = &self.parts;
+        let is_grpc =
+            || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        if self.format == Format::Grpc && !(*version == Version::HTTP_2 && is_grpc()) {
+            self.format = Format::Json;
+            return Err(Status::invalid(
+                "gRPC needs HTTP/2 and the type `application/grpc`; JSON has the paths below /v3/",
+            ));
+        }
+        let is_probe = self.format == Format::Json && matches!(self.method, Method::Health | Method::Version);
+        let expected = if is_probe { http::Method::GET } else { http::Method::POST };
+        if *method == expected || (is_probe && *method == http::Method::HEAD) || self.method == Method::Other {
+            return Ok(());
+        }
+        Err(Status::new(Code::Unimplemented, format!("this path accepts only {expected}")))
+    }
+
+    /// Serves the calls that reveal nothing about the store.
+    async fn handle_anonymous(&mut self, credentials: Credentials) -> Result<Response, Status> {
+        let Self { edge, method, format, .. } = *self;
+        if method != Method::Health {
+            credentials.check_transport(&edge.resources)?;
+        }
+        if method == Method::Other {
+            return Err(unimplemented(self.parts.uri.path(), format));
+        }
+        let mut requests = self.requests(SMALL_BODY_BYTES).await?;
+        if method == Method::Authenticate {
+            return cluster::authenticate(edge, &credentials, format, requests.only().await?);
+        }
+        let Empty {} = requests.only().await?;
+        match method {
+            Method::Health => Ok(cluster::health(edge, format)),
+            Method::Version => Ok(cluster::version()),
+            _ => cluster::anonymous_members(&self.parts, format, credentials.gate.is_tls()),
+        }
+    }
+
+    /// With HTTP/1, a stream of requests must end before its responses start.
+    async fn requests(&mut self, limit: usize) -> Result<Requests, Status> {
+        let (resources, is_stream) = (&self.edge.resources, matches!(self.method, Method::Watch | Method::KeepAlive));
+        let body = self.body.take().expect("each call reads its body once");
+        if self.format == Format::Grpc || (is_stream && self.parts.version == Version::HTTP_2) {
+            return Requests::streamed(resources, self.format, body, limit);
+        }
+        let read = resources.read_body(self.body.insert(body), limit).await;
+        let whole = read.map_err(|problem| errors::of_problem(resources, &problem))?;
+        self.body = None;
+        Ok(Requests::of_json(resources, whole, is_stream))
+    }
+}
+
+/// Rejects the headers of `/v1` that the client could mistake for a protection of this call.
+fn check_headers(parts: &Parts, fault: Option<Fault>) -> Result<(), Problem> {
+    let headers = Headers::read(parts, fault)?;
+    if headers.cluster.is_some() || headers.idempotency_key.is_some() {
+        return Err(Problem::new(
+            Kind::InvalidHeader,
+            "the etcd API has neither `Annulus-Cluster` nor `Idempotency-Key`",
+        ));
+    }
+    headers.no_operator_fence().and(headers.no_fence())
+}
+
+async fn handle_other<R: Router>(
+    call: Call<R>,
+    method: Method,
+    mut requests: Requests,
+    is_tls: bool,
+) -> Result<Response, Status> {
+    match method {
+        Method::Compact => kv::compact(&call, requests.only().await?).await,
+        Method::Grant => lease::grant(&call, requests.only().await?).await,
+        Method::Revoke => lease::revoke(&call, requests.only().await?).await,
+        Method::KeepAlive => lease::keep_alive(call, requests).await,
+        Method::TimeToLive => lease::time_to_live(&call, &mut requests).await,
+        Method::Leases => {
+            let Empty {} = requests.only().await?;
+            lease::list(&call, &mut requests).await
+        }
+        Method::Alarm => {
+            cluster::check_alarm(&requests.only().await?)?;
+            cluster::describe(&call, method, is_tls).await
+        }
+        Method::MemberList | Method::Status | Method::AuthStatus | Method::Defragment => {
+            let Empty {} = requests.only().await?;
+            cluster::describe(&call, method, is_tls).await
+        }
+        _ => Err(unimplemented("", call.format)),
+    }
+}
