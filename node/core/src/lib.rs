@@ -5,7 +5,7 @@
 //!                   └─ partition ─┘
 //!  below partition: changes (for watches)
 //!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment,
-//!  routing (the target and the retries of a request)
+//!  keyspace_watch, routing (the target and the retries of a request)
 //! ```
 //!
 //! Everything here is synchronous and pure: time and bytes are arguments, and results are values. Nothing here opens a file or a socket,
@@ -26,6 +26,7 @@ mod compat;
 pub mod frame;
 pub mod group;
 pub mod id;
+pub mod keyspace_watch;
 pub mod lane;
 pub mod map;
 pub mod message;
