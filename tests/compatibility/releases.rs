@@ -5,10 +5,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
-use annulus_harness::{Events, Http, Load, Store, annulus, print_note, until};
+use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
+use annulus_harness::{Credentials, Etcd, Events, Http, Load, Shell, Store, annulus, print_note, until};
+use http::Method;
+use serde_json::json;
 
 /// Bytes before the map in a member's copy: magic and checksum (`docs/storage.md`).
 const MAP_HEADER_BYTES: usize = 12;
@@ -81,11 +85,15 @@ async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
     let listing = http.get(&address, "/v1/kv?prefix=watched").await.expect("a response").json();
     assert_eq!(http.put(&address, "watched", "1").await.expect("a response").status, 201);
 
+    if older_level < KEYSPACE_LEVEL {
+        assert_keyspaces_wait(&store).await;
+    }
     restart(&mut store, &load, 0, None).await;
     store.until_format_level(SUPPORTED).await;
     load.until_progress(100).await;
     let mut events = Events::open(&address, "prefix=watched", listing["id"].as_str()).await;
     while events.change().await.data["key"] != "watched" {}
+    assert_keyspaces_work(&store, &older).await;
     assert_verified(&store).await;
 
     if older_level < SUPPORTED {
@@ -97,6 +105,45 @@ async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
         }
     }
     assert_eq!(load.end().await.violations(), []);
+}
+
+/// Returns a shell whose folder has `shop.yaml`, a rule for a keyspace.
+fn shell(store: &Store) -> Shell<'_> {
+    let folder = store.data(1).parent().expect("the volume is in a folder");
+    let shell = Shell { endpoint: store.addresses(&[1]).remove(0), folder, credentials: Credentials::default() };
+    shell.write("shop.yaml", "spec: {subjects: [{user: alice}], allow: [{keyspace: shop, can: [read]}]}");
+    shell
+}
+
+/// Checks the errors while the first member still runs a release without keyspaces.
+async fn assert_keyspaces_wait(store: &Store) {
+    let (shell, expected) = (shell(store), "all members run a release");
+    let error = Etcd::at(&shell.endpoint).put("a", "1").await.expect_err("the upgrade is not finished");
+    assert!(error.contains(expected), "{error}");
+    shell.check("keyspaces create shop", 1, expected);
+    shell.run("access token create alice", 0);
+    let policy = store.admin_request(1, Method::GET, "/admin/v1/policy?keyspace_rules=true", None, String::new());
+    let mut policy = policy.await.json();
+    assert!(policy["keyspace_rules"].is_null(), "an older member would reject {policy}");
+    policy["keyspace_rules"] = json!({"shop": {"subjects": [{"user": "alice"}], "keyspace": "shop", "can": ["read"]}});
+    let response = store.admin_request(1, Method::PUT, "/admin/v1/policy", None, policy.to_string()).await;
+    assert!(response.status == 409 && response.text().contains(expected), "{}", response.text());
+}
+
+/// Checks that keyspaces work, and that the older command line keeps their rules when it changes the policy.
+async fn assert_keyspaces_work(store: &Store, older: &Path) {
+    let shell = shell(store);
+    Etcd::at(&shell.endpoint)
+        .until_served("kv/put", json!({"key": Etcd::encode("a"), "value": Etcd::encode("1")}))
+        .await;
+    for address in store.addresses(&[0, 1, 2]) {
+        assert_eq!(Etcd::at(&address).get("a").await.as_deref(), Some("1"));
+    }
+    shell.run("keyspaces create shop", 0);
+    shell.run("access apply -f shop.yaml", 0);
+    let output = Command::new(older).args(["access", "token", "create", "bob", "-e", &shell.endpoint]).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    shell.check("access check alice read --keyspace shop", 0, "allowed by shop");
 }
 
 /// Checks that the replicas agree, although both releases have written them and their checksums.
@@ -130,4 +177,29 @@ async fn assert_rejected(store: &mut Store, load: &Load, older: &Path) {
     assert!(store.end(joining).await.success());
     store.start(joining);
     store.until_ready(joining).await;
+}
+
+#[tokio::test]
+async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
+    let older = PathBuf::from(std::env::var_os("ANNULUS_OLDER_BIN").expect("ANNULUS_OLDER_BIN is not set"));
+    let (current, folder) = (PathBuf::from(annulus().get_program()), tempfile::tempdir().unwrap());
+    let store = Store::of_release(&current, 3).await;
+    let address = store.addresses(&[0]).remove(0);
+    let backup = |program: &Path, arguments: &str, succeeds: bool, expected: &str| {
+        let mut command = std::process::Command::new(program);
+        command.env_clear().env("ANNULUS_ENDPOINT", &address).current_dir(folder.path());
+        let output = command.arg("backup").args(arguments.split(' ')).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success() == succeeds && text.contains(expected), "{arguments}: {text}");
+    };
+    until("the format level rises", WAIT_LIMIT, async || (store.plan(0).await.format_level == SUPPORTED).then_some(()))
+        .await;
+    backup(&current, "create backups --name first", true, "0 keys");
+    backup(&older, "create backups --name second", true, "0 keys");
+    backup(&older, "verify backups", true, "no damage");
+    Etcd::at(&address).until_served("kv/put", serde_json::json!({"key": Etcd::encode("key")})).await;
+    backup(&older, "create backups --name third", false, "would omit");
+    backup(&older, "create archive --continuous", false, "would omit");
+    backup(&current, "create backups --name third", true, "including 1 keyspace");
+    backup(&older, "restore backups", false, "use a newer release");
 }

@@ -56,8 +56,7 @@ pub struct Show {
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "These commands need the right `admin`. A change returns when all reachable members have applied it. In \
-                        Kubernetes, use `kubectl apply` instead: the operator overwrites all rules except those that \
-                        have only a keyspace."
+                        Kubernetes, use `kubectl apply` instead: the operator overwrites other changes."
 )]
 pub enum Access {
     /// Create or replace rules from StorageAccess documents

@@ -198,8 +198,8 @@ async fn deny_the_members(store: &Cluster<'_>, team: &Team<'_>) {
     let (before, anonymous) = (store.until_settled(3, WAIT_LIMIT).await, Caller::anonymous(store).await);
     let plain = anonymous.without_tls();
     for (route, method) in operations("/admin/") {
-        let line =
-            format!("{method} {}", route.declaration().path.replace("{id}", text(&before, "/status/members/0/id")));
+        let path = route.path().replace("{name}", "default");
+        let line = format!("{method} {}", path.replace("{id}", text(&before, "/status/members/0/id")));
         tokio::join!(
             team.direct.expect(403, &line, ""),
             anonymous.expect(401, &line, ""),

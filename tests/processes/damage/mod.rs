@@ -3,4 +3,4 @@
 mod campaign;
 mod flips;
 mod repairs;
-mod scene;
+pub(crate) mod scene;

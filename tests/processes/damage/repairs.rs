@@ -1,24 +1,15 @@
 //! The repair of single replicas and of whole volumes, and the cases in which nothing may change.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use annulus_harness::{Http, Store, until};
 
 use super::scene::{
-    DATASET, ENVIRONMENT, WAIT_LIMIT, client, command, filled_store, finish, integrity, state_file, until_whole,
+    DATASET, ENVIRONMENT, WAIT_LIMIT, client, command, filled_store, finish, flip_text, integrity, state_file,
+    until_whole,
 };
 
 const ALL: [usize; 3] = [0, 1, 2];
-
-/// Flips a bit in each copy of a text in a file.
-fn flip_text(path: &Path, text: &str) {
-    let (bytes, file) = (fs::read(path).unwrap(), fs::File::options().write(true).open(path).unwrap());
-    let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())).collect();
-    assert!(!places.is_empty(), "{} does not contain `{text}`", path.display());
-    places.into_iter().for_each(|at| file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap());
-}
 
 #[tokio::test]
 async fn a_check_finds_damage_that_no_client_reads_on_two_members_at_once() {

@@ -1,5 +1,6 @@
 //! A store with data that does not fit into its caches, and the steps that damage it and wait for its repair.
 
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(180);
 pub(super) const DATASET: Dataset = Dataset { keys: 3000, value_bytes: 1000 };
-pub(super) const ENVIRONMENT: &[(&str, &str)] =
+pub(crate) const ENVIRONMENT: &[(&str, &str)] =
     &[("ANNULUS_CACHE_BYTES", "1MiB"), ("ANNULUS_LANES", "1"), ("ANNULUS_OVERLAY_MAX_AGE", "1s")];
 
 /// Starts a store, and writes the dataset to the redb file of each member.
@@ -33,12 +34,20 @@ pub(super) fn client(store: &Store, members: &[usize]) -> Client {
     Client::builder(store.addresses(members)).build().unwrap()
 }
 
-pub(super) fn state_file(store: &Store, index: usize) -> PathBuf {
+pub(crate) fn state_file(store: &Store, index: usize) -> PathBuf {
     store.data(index).join("lane-0/state.redb")
 }
 
-pub(super) fn find(bytes: &[u8], text: &[u8]) -> Option<usize> {
+pub(crate) fn find(bytes: &[u8], text: &[u8]) -> Option<usize> {
     bytes.windows(text.len()).position(|found| found == text)
+}
+
+/// Flips a bit in each copy of a text in a file.
+pub(crate) fn flip_text(path: &Path, text: &str) {
+    let (bytes, file) = (std::fs::read(path).unwrap(), std::fs::File::options().write(true).open(path).unwrap());
+    let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes())).collect();
+    assert!(!places.is_empty(), "{} does not contain `{text}`", path.display());
+    places.into_iter().for_each(|at| file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap());
 }
 
 /// Flips exactly `count` bits in pages that a member uses.

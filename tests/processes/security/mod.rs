@@ -1,6 +1,6 @@
 //! TLS, credentials and access rules, with real members. Requests are plain HTTP without retries, so every failure is visible.
 
-mod connection;
+pub(crate) mod connection;
 mod credentials;
 mod isolation;
 mod replication;

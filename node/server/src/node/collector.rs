@@ -1,8 +1,9 @@
-//! Metrics of lanes, links and the disk. They are read on each scrape.
+//! Metrics of lanes, links, keyspaces and the disk. They are read on each scrape.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use annulus_core::partition::keyspace::Status;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -78,6 +79,16 @@ const COUNTERS: [LaneMetric; 4] = [
     ("lane_checkpoints", "Checkpoints that have become durable", |lane| lane.checkpoints.load(Ordering::Relaxed)),
 ];
 
+type KeyspaceMetric = (&'static str, &'static str, fn(&Status) -> u64);
+
+const KEYSPACE_GAUGES: [KeyspaceMetric; 5] = [
+    ("keyspace_bytes", "Size of the current keys and leases of a keyspace", |status| status.bytes),
+    ("keyspace_quota_bytes", "Limit on the size of a keyspace", |status| status.settings.quota_bytes),
+    ("keyspace_history_bytes", "Size of the earlier revisions of a keyspace", |status| status.history_bytes),
+    ("keyspace_keys", "Number of keys of a keyspace", |status| status.keys),
+    ("keyspace_revision", "Current revision of a keyspace", |status| status.revision),
+];
+
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         for (name, help, read) in GAUGES {
@@ -101,11 +112,25 @@ impl Collector for NodeCollector {
             let labels = [("member", member.to_string())];
             ConstGauge::new(i64::from(up)).encode(family.encode_family(&labels)?)?;
         }
+        self.encode_keyspaces(&mut encoder)?;
         self.encode_member(&mut encoder)
     }
 }
 
 impl NodeCollector {
+    /// Encodes the keyspaces that this member leads.
+    fn encode_keyspaces(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let keyspaces: Vec<Status> = self.shared.gauges.iter().flat_map(|lane| lane.keyspaces().clone()).collect();
+        for (name, help, read) in KEYSPACE_GAUGES {
+            let mut family = encoder.encode_descriptor(name, help, None, ConstGauge::new(0_i64).metric_type())?;
+            for status in &keyspaces {
+                let value = ConstGauge::new(i64::try_from(read(status)).unwrap_or(i64::MAX));
+                value.encode(family.encode_family(&[("keyspace", status.name.as_str())])?)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Encodes the identity of the member and its disk space.
     fn encode_member(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let gauge = |value| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));

@@ -480,6 +480,7 @@ impl Rounds {
         let (mut locks, mut lock_waiters, mut in_contact) = (0, 0, 0);
         let (mut open_txns, mut oldest_txn_ms) = (0, 0);
         let (mut moments, mut moment_bytes) = (0, 0);
+        let mut keyspaces = Vec::new();
         for replica in self.lane.replicas() {
             let (count, saved_bytes) = replica.moments(now);
             (moments, moment_bytes) = (count.max(moments), moment_bytes + saved_bytes);
@@ -491,6 +492,7 @@ impl Rounds {
             replicas += 1;
             if replica.leads() {
                 leaders += 1;
+                keyspaces.extend(replica.partition().into_iter().flat_map(|partition| partition.keyspaces()));
                 let (held, waiting) = replica.locks();
                 locks += held;
                 lock_waiters += waiting;
@@ -503,6 +505,7 @@ impl Rounds {
             in_contact += usize::from(replica.is_in_contact(now));
         }
         let gauges = self.gauges();
+        *gauges.keyspaces() = keyspaces;
         gauges.set_health(LaneHealth::of(self.lane.replicas()));
         gauges.hears_writes.store(!self.lane.is_idle(now), Ordering::Relaxed);
         // Lanes share the disk.

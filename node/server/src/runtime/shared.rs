@@ -7,6 +7,7 @@ use std::time::Duration;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::LeaderChange;
 use annulus_core::map::{MAX_PARTITIONS, Map};
+use annulus_core::partition::keyspace;
 use annulus_core::recovery::Phase;
 use annulus_core::routing::LeaderCache;
 use tokio::sync::watch;
@@ -77,9 +78,15 @@ pub struct LaneGauges {
     pub checked_bytes: AtomicU64,
     /// `None` before the first tick.
     health: Mutex<Option<LaneHealth>>,
+    keyspaces: Mutex<Vec<keyspace::Status>>,
 }
 
 impl LaneGauges {
+    /// Returns the keyspaces of the partitions that the lane leads.
+    pub(crate) fn keyspaces(&self) -> MutexGuard<'_, Vec<keyspace::Status>> {
+        self.keyspaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the damage and the checks of the lane's replicas.
     pub fn health(&self) -> LaneHealth {
         self.health.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()

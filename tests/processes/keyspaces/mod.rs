@@ -1,0 +1,6 @@
+//! Keyspaces with real members, through the JSON gateway and the command line.
+
+mod access;
+mod commands;
+mod faults;
+mod scene;
