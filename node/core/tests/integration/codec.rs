@@ -6,11 +6,11 @@ use annulus_core::codec::{Error, Reader, Writer};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, MAX_PAYLOAD_BYTES, read_header, read_payload};
 use annulus_core::group::{write_conf_state, write_position};
 use annulus_core::id::GroupId;
-use annulus_core::lane::LogPosition;
+use annulus_core::lane::{LogPosition, Operation, Reply};
 use annulus_core::map::change::Entry as MapEntry;
 use annulus_core::map::{Map, RECORD_KEY, machine::Machine};
 use annulus_core::message::{Body, Chunk, PeerMessage, Stream, read_message, write_records};
-use annulus_core::partition::{Command, Entry, Partition, Rules};
+use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, keyspace};
 use annulus_core::replica::{Configuration, GroupRecord};
 use annulus_core::request::codec::{read_operation, read_reply, write_operation, write_reply};
 use annulus_core::state::{MemoryState, State, TableId};
@@ -123,9 +123,9 @@ proptest! {
     }
 
     #[test]
-    fn requests_and_replies_of_backups_round_trip(
-        operation in values::backups::operation(),
-        reply in values::backups::reply(),
+    fn requests_and_replies_of_backups_and_keyspaces_round_trip(
+        operation in prop_oneof![values::backups::operation(), values::keyspaces::request().prop_map(Operation::Keyspace)],
+        reply in prop_oneof![values::backups::reply(), values::keyspaces::response().prop_map(Reply::Keyspace)],
         place: prop::sample::Index,
         change: u8,
     ) {
@@ -150,6 +150,7 @@ proptest! {
                     8 => values::backups::command(),
                     1 => values::write().prop_map(Command::Write),
                     1 => Just(Command::Expire),
+                    4 => values::keyspaces::command().prop_map(|it| Command::Keyspace(keyspace::Name::DEFAULT, it)),
                 ],
             ),
             0..40,
@@ -161,6 +162,30 @@ proptest! {
             let entry = Entry { clock_ms, rules: Rules::Second, command };
             partition.apply(&mut state, index, entry.encode()).expect("the entry is valid");
             partition.check(&state).expect("the records are readable");
+        }
+    }
+
+    /// A failed read would stop the replica too. These requests need not pass the checks of the edge.
+    #[test]
+    fn any_requests_to_keyspaces_can_be_served(
+        requests in vec((prop_oneof![40 => 0u64..3, 10 => Just(30_000), 1 => Just(u64::MAX)], values::keyspaces::request()), 0..60),
+    ) {
+        let (mut state, table) = (MemoryState::default(), TableId { group: GroupId(1), generation: 1 });
+        let mut partition = Partition::load(&state, table).expect("an empty table");
+        let create = keyspace::Request::Write(keyspace::Name::DEFAULT, keyspace::Command::Create(Default::default()));
+        for (index, (passed_ms, request)) in (2..).zip([(0, create)].into_iter().chain(requests)) {
+            let (clock_ms, mut command) = (partition.clock_ms().saturating_add(passed_ms), Command::Expire);
+            match request {
+                keyspace::Request::Write(name, write) => command = Command::Keyspace(name, write),
+                keyspace::Request::Read(name, read, _) => drop(partition.read_keyspace(&state, &name, &read, clock_ms)?),
+                keyspace::Request::Changes(name, query) => drop(partition.keyspace_changes(&state, &name, &query, true)?),
+                keyspace::Request::List => {}
+            }
+            let entry = Entry { clock_ms, rules: Rules::Third, command };
+            if let Applied::Keyspace(mut applied) = partition.apply(&mut state, index, entry.encode())? {
+                partition.add_pages(&state, &mut applied)?;
+            }
+            partition.check(&state)?;
         }
     }
 

@@ -65,12 +65,16 @@ fn log_entries() -> impl Strategy<Value = Vec<LogEntry>> {
         3 => Just(Bytes::new()),
         3 => Just(Entry { clock_ms: 5, rules: Rules::Second, command: Command::Expire }.encode()),
         2 => configure().prop_map(|step| Entry { clock_ms: 5, rules: Rules::Second, command: Command::Configure(step) }.encode()),
+        2 => (values::keyspaces::name(), values::keyspaces::command()).prop_map(|(name, command)| {
+            Entry { clock_ms: 5, rules: Rules::Third, command: Command::Keyspace(name, command) }.encode()
+        }),
         1 => configure().prop_map(|step| MapEntry::Configure(step).encode()),
         1 => values::map_change().prop_map(|mut change| {
             change.base = 1;
             MapEntry::Change(change).encode()
         }),
     ];
+    let data = data.boxed();
     let follow_on = (number(), number(), vec(data.clone(), 0..4)).prop_map(|(index, term, data)| {
         let entries = data.into_iter().zip(0..).map(|(data, offset)| LogEntry {
             index: index.wrapping_add(offset),

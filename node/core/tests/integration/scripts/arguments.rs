@@ -325,7 +325,7 @@ pub fn duration(text: &str) -> Result<Duration> {
 }
 
 /// Literal text, or `x*300` for `x` repeated 300 times.
-fn bytes(text: &str) -> Result<Bytes> {
+pub fn bytes(text: &str) -> Result<Bytes> {
     let Some((unit, times)) = text.split_once('*') else { return Ok(Bytes::copy_from_slice(text.as_bytes())) };
     let times = times.parse().map_err(|_| format!("`{times}` is not a number"))?;
     Ok(unit.repeat(times).into())

@@ -21,6 +21,7 @@
 //! moment N P …      restore N P …     to the replica of pP: see `backups`      await-restore N yes|no
 //! attempt begin ID [max=N]      attempt step      attempt finish      the coordinator of a moment: one phase, or the rest
 //! check N P [start]      count N      inspect N      damage N P      alter N P KEY VALUE      see `checks`
+//! keyspace N …                       to the replica of p0: see `keyspaces`
 //! put-map N                          a write to the map group
 //! change N WHAT [fence=F] [epoch=E] [within=D]     a command to the map group, through member N. WHAT is one of:
 //!     members 1,2,4 [zones=0] [weight=3:50]     drain M     undrain M     remove M
@@ -67,7 +68,7 @@ use annulus_core::partition::{Consistency, lock};
 
 use super::arguments::{Arguments, Result, duration};
 use super::world::{Packet, World};
-use super::{backups, checks, map, recovery, script, trace, watches};
+use super::{backups, checks, keyspaces, map, recovery, script, trace, watches};
 
 #[derive(Default)]
 pub struct Player {
@@ -164,7 +165,7 @@ pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Resu
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
         | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" | "changes" | "current" | "moment"
-        | "restore" | "check" | "scan-many" => {
+        | "restore" | "check" | "scan-many" | "keyspace" => {
             return request(world, command, arguments);
         }
         "cancel" => {
@@ -304,6 +305,7 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         "change" => (GroupId::MAP, Operation::ChangeMap(intent(arguments)?)),
         "policy" => (GroupId::MAP, policy_operation(arguments)?),
         "changes" | "current" => watches::request(command, arguments)?,
+        "keyspace" => (GroupId(1), Operation::Keyspace(keyspaces::request(arguments)?)),
         "check" => checks::request(arguments)?,
         "plan" => (GroupId::MAP, Operation::ReadPlan),
         "history" => (GroupId::MAP, Operation::ReadHistory { epoch: None }),

@@ -15,6 +15,7 @@ mod arguments;
 mod backups;
 mod checks;
 mod disk;
+mod keyspaces;
 mod lane;
 mod large_stores;
 mod map;

@@ -209,6 +209,7 @@ pub fn reply(reply: &Reply) -> String {
         Reply::Watch(response) => super::watches::response(response),
         Reply::Moment(response) => super::backups::response(response),
         Reply::Restore(status) => super::backups::status(status),
+        Reply::Keyspace(response) => super::keyspaces::response(response),
         Reply::Check(status) => super::checks::status(status),
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),
@@ -327,6 +328,7 @@ fn partition_command(command: Command, clock_ms: u64) -> String {
         Command::ExtendLeases => format!("extend leases at {clock_ms}ms"),
         Command::Lock(command) => lock_command(&command),
         Command::Moment(command) => format!("{command:?}"),
+        Command::Keyspace(name, command) => format!("{name}: {command:?}"),
         Command::Check(command) => format!("{command:?}"),
         Command::Restore(command) => format!("{command:?}"),
         Command::Write(Write { key, change, .. }) => match change {

@@ -2,6 +2,7 @@
 
 pub mod backups;
 mod checks;
+pub mod keyspaces;
 mod txns;
 mod watches;
 
@@ -148,6 +149,7 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         3 => lock_command().prop_map(Command::Lock),
         4 => txn_command().prop_map(Command::Txn),
         3 => backups::command(),
+        3 => (keyspaces::name(), keyspaces::command()).prop_map(|(name, command)| Command::Keyspace(name, command)),
         1 => Just(Command::Expire),
         1 => Just(Command::ExtendLeases),
         1 => configure().prop_map(Command::Configure)
@@ -194,6 +196,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         policy_replace().prop_map(Operation::ReplacePolicy),
         watches::request().prop_map(Operation::Watch),
         backups::operation(),
+        keyspaces::request().prop_map(Operation::Keyspace),
     ]
 }
 
@@ -245,6 +248,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         }),
         watches::response().prop_map(Reply::Watch),
         backups::reply(),
+        keyspaces::response().prop_map(Reply::Keyspace),
         (page.clone(), vec(any::<Option<u64>>(), 0..4))
             .prop_map(|(page, indexes)| Reply::ScanMany(MergedPage { page, indexes })),
         page.prop_map(Reply::Scan),
