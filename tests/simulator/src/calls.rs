@@ -47,6 +47,10 @@ pub enum Caller {
     Watch {
         call: u64,
     },
+    /// A feed or a stream of a keyspace.
+    Stream {
+        call: u64,
+    },
     /// A flush of `Close` steps, which ignores the reply.
     Flush,
 }

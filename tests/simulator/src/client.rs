@@ -370,7 +370,7 @@ impl Client {
                 return Err(RunError::BadResponse("a key-value client received a transaction response"));
             }
             Reply::Watch(_) => return Err(RunError::BadResponse("a key-value client received a watch response")),
-            Reply::Moment(_) | Reply::Restore(_) | Reply::Check(_) => {
+            Reply::Moment(_) | Reply::Restore(_) | Reply::Check(_) | Reply::Keyspace(_) => {
                 return Err(RunError::BadResponse("a key-value client received a backup response"));
             }
             Reply::ScanMany(_) => return Err(RunError::BadResponse("a key-value client received a merged page")),

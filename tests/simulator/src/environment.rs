@@ -10,6 +10,7 @@ use annulus_core::partition::lock::View as LockView;
 use crate::admin::AdminResponse;
 use crate::events::Events;
 use crate::faults::Counters;
+use crate::keyspaces::record::Record;
 use crate::network::Network;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -36,6 +37,8 @@ pub struct Environment {
     pub meter: Meter,
     /// The applied entries, in runs with watches.
     pub truth: Truth,
+    /// Only runs with keyspaces have it.
+    pub keyspaces: Option<Record>,
 }
 
 impl Environment {
@@ -54,7 +57,12 @@ impl Environment {
             work: Work::default(),
             meter: Meter::NONE,
             truth: Truth::default(),
+            keyspaces: None,
         }
+    }
+
+    pub(crate) fn keyspaces(&mut self) -> &mut Record {
+        self.keyspaces.as_mut().expect("the run has keyspaces")
     }
 }
 

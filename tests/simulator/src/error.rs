@@ -7,7 +7,7 @@ use annulus_core::partition::Outcome;
 
 use crate::history::WriteId;
 use crate::watches::watcher;
-use crate::{checks, lane, locks, moments, ring_checks, txns};
+use crate::{checks, keyspaces, lane, locks, moments, ring_checks, txns};
 
 /// The reason for a failed run.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +24,8 @@ pub enum RunError {
     Watches(#[from] watcher::Violation),
     #[error(transparent)]
     Moments(#[from] moments::violation::Violation),
+    #[error(transparent)]
+    Keyspaces(#[from] keyspaces::violation::Violation),
     #[error("the ring had not settled {0} s after the last fault: {1}")]
     RingNotSettled(u64, String),
     #[error("member {member} stopped: {}", chain(source))]

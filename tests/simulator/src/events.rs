@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use annulus_core::changes::Filter;
 use annulus_core::id::{GroupId, PartitionId};
+use annulus_core::keyspace_watch;
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::keyspace::Name;
 use annulus_core::time::Instant;
 use annulus_core::txn::{Answer, Transaction};
 use annulus_core::watch::{self, Start};
@@ -32,6 +34,11 @@ pub enum Event {
     Watcher {
         watcher: usize,
         what: WatcherEvent,
+    },
+    KeyspaceWatcher {
+        watcher: usize,
+        /// `None` for its timer.
+        received: Option<StreamResponse>,
     },
     /// A response for the operator.
     Admin {
@@ -87,6 +94,7 @@ pub enum NodeEvent {
     },
     Admin(AdminRequest),
     Serving(ServingEvent),
+    Stream(StreamEvent),
 }
 
 /// A client's request on its way to a member.
@@ -150,6 +158,47 @@ pub enum ServingEvent {
     },
     Poll(PartitionId),
     Tick,
+}
+
+/// An event for the streams with which a member serves the watches of keyspaces.
+#[derive(Debug)]
+pub enum StreamEvent {
+    Open {
+        connection: u64,
+        open: OpenStream,
+    },
+    /// A request, or with `None` a tick for periodic progress.
+    Input {
+        connection: u64,
+        request: Option<keyspace_watch::Request>,
+    },
+    /// The watcher has read the last response, or a pause has ended.
+    Continue {
+        connection: u64,
+    },
+    Close {
+        connection: u64,
+    },
+    /// The feed of the keyspace with this name and id sends its next request.
+    Poll((Name, u64)),
+}
+
+/// A new stream with its first requests.
+#[derive(Debug)]
+pub struct OpenStream {
+    pub watcher: usize,
+    pub name: Name,
+    pub limits: keyspace_watch::Limits,
+    pub requests: Vec<keyspace_watch::Request>,
+}
+
+/// A response of a stream on its way to the watcher.
+#[derive(Debug)]
+pub struct StreamResponse {
+    pub connection: u64,
+    /// The id of the keyspace.
+    pub id: u64,
+    pub response: keyspace_watch::Response,
 }
 
 /// An event that a watcher handles.

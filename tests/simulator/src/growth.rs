@@ -195,7 +195,12 @@ impl<'a> Store<'a> {
                 self.env.maps.clear();
             }
             Event::Client { client, what } => self.client_event(client, what),
-            Event::Admin { .. } | Event::Watcher { .. } | Event::Fault(_) | Event::Probe | Event::Phase => {}
+            Event::Admin { .. }
+            | Event::Watcher { .. }
+            | Event::KeyspaceWatcher { .. }
+            | Event::Fault(_)
+            | Event::Probe
+            | Event::Phase => {}
         }
         Ok(())
     }

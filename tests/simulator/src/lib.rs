@@ -38,6 +38,7 @@ pub mod events;
 pub mod faults;
 pub mod growth;
 pub mod history;
+pub mod keyspaces;
 pub mod lane;
 pub mod linearizability;
 pub mod load;

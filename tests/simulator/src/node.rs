@@ -36,6 +36,7 @@ use crate::disk::SimulatedDisk;
 use crate::environment::{Contents, Environment, Probed};
 use crate::events::{Event, NodeEvent};
 use crate::faults::Fault;
+use crate::keyspaces::sessions::Streams;
 use crate::lane::{Error, LaneThreads, WalDone};
 use crate::locks::all_locks;
 use crate::names::{member_id, members_index, scan_all};
@@ -139,6 +140,7 @@ pub struct Process {
     /// The transactions that this process coordinates.
     pub runner: TxnRunner,
     pub(super) serving: Serving,
+    pub(super) streams: Streams,
 }
 
 /// A request that is pending in a lane.
@@ -267,7 +269,7 @@ impl Member {
             let (threads, number) = ((opened.wal, opened.checkpointer), (number, scenario.lanes));
             lanes.push(LaneThreads::new(number, lane, threads, Arc::clone(&identity), scenario.limits, now));
         }
-        if scenario.watches.watchers > 0 {
+        if scenario.watches.watchers > 0 || env.keyspaces.is_some() {
             lanes.iter_mut().for_each(LaneThreads::collect_applied_entries);
         }
         let groups = first.partitions() as usize + 1;
@@ -362,6 +364,7 @@ impl Member {
             NodeEvent::Request(request) => self.on_request(request, env),
             NodeEvent::Router(what) => self.router_event(what, env),
             NodeEvent::Serving(what) => self.serve_watches(what, &scenario.watches, env),
+            NodeEvent::Stream(what) => self.serve_streams(what, env),
             NodeEvent::TxnRequest(request) => self.start_txn(request, &scenario.txns, env),
             NodeEvent::TxnRunner(what) => self.runner_event(what, env),
             NodeEvent::Disconnect { client, attempt } => self.on_disconnect(client, attempt, env),
@@ -517,7 +520,10 @@ impl Member {
 
     fn dispatch(&mut self, number: usize, output: Output, env: &mut Environment) {
         for (group, index, entry) in self.lanes()[number].take_applied_entries() {
-            env.truth.apply(group, index, entry);
+            match &mut env.keyspaces {
+                Some(record) => record.apply(group, index, entry, env.events.now()),
+                None => env.truth.apply(group, index, entry),
+            }
         }
         let mut frames: BTreeMap<usize, FrameWriter> = BTreeMap::new();
         let own = self.id();
@@ -634,6 +640,7 @@ impl Process {
             ticks: 0,
             runner: TxnRunner::default(),
             serving: Serving::default(),
+            streams: Streams::default(),
         }
     }
 

@@ -43,11 +43,15 @@ pub enum Profile {
     Moments,
     /// The same, while a disk damages data and the store checks its replicas.
     Damage,
+    /// Keyspaces and their watches during all kinds of faults, changes of members and mixed releases.
+    Keyspaces,
+    /// Keyspaces during the faults and moments of `Damage`.
+    DamagedKeyspaces,
 }
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -68,5 +72,7 @@ impl Profile {
         Self::Watches,
         Self::Moments,
         Self::Damage,
+        Self::Keyspaces,
+        Self::DamagedKeyspaces,
     ];
 }

@@ -132,6 +132,7 @@ impl Member {
             }
             Caller::Agent { agent, request } => self.on_agent_reply(agent, request, reply, env),
             Caller::Watch { call } => self.on_watch_reply(call, reply, env),
+            Caller::Stream { call } => self.on_stream_reply(call, reply, env),
             Caller::Flush => {}
         }
     }

@@ -11,7 +11,7 @@ use crate::lane::Limits;
 use crate::locks::Plan;
 use crate::profile::Profile;
 use crate::rng::Rng;
-use crate::{txns, watches};
+use crate::{keyspaces, txns, watches};
 
 /// A kind of fault that is drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,6 +166,7 @@ pub struct Scenario {
     pub locks: Plan,
     pub txns: txns::Plan,
     pub watches: watches::Plan,
+    pub keyspaces: keyspaces::Plan,
     pub moment_clients: usize,
     /// Time between two checks of a partition. Only runs with checks have damage.
     pub check_interval: Option<Duration>,
@@ -224,6 +225,7 @@ impl Scenario {
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
+            keyspaces: keyspaces::Plan::NONE,
             moment_clients: 0,
             check_interval: None,
         };
@@ -310,6 +312,7 @@ impl Scenario {
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
+            keyspaces: keyspaces::Plan::NONE,
             moment_clients: 0,
             check_interval: None,
         }
@@ -344,7 +347,7 @@ impl Scenario {
 
     /// Half of the general runs with replacements have damage. They keep three copies, and lose no other volume.
     fn draw_damage(&mut self, profile: Profile, rng: &mut Rng) {
-        if profile == Profile::Damage {
+        if matches!(profile, Profile::Damage | Profile::DamagedKeyspaces) {
             (self.spares, self.replacements, self.older_releases) = (1, 5, 0);
             self.command_gap_us = Some(200 * MILLI..=1500 * MILLI);
             self.fault_gap_us = 50 * MILLI..=1000 * MILLI;
@@ -427,6 +430,7 @@ impl Scenario {
             Profile::Locks => self.tune_locks(rng),
             Profile::Watches => self.tune_watches(rng),
             Profile::Moments | Profile::Damage => self.tune_moments(rng),
+            Profile::Keyspaces | Profile::DamagedKeyspaces => self.tune_keyspaces(profile, rng),
             Profile::Transactions => self.tune_transactions(rng),
             _ => self.tune_rings(profile),
         }
@@ -501,6 +505,24 @@ impl Scenario {
         // Each moment multiplies the size of a write. With a small overlay, the lanes would reject most writes.
         self.value_bytes = 0..=64;
         self.limits.overlay_bytes = 64 << 10;
+    }
+
+    /// Enables all faults. Pauses are long enough for an election.
+    fn tune_keyspaces(&mut self, profile: Profile, rng: &mut Rng) {
+        self.tune_moments(rng);
+        self.keyspaces = keyspaces::Plan::draw(rng);
+        self.moment_clients = usize::from(profile == Profile::DamagedKeyspaces);
+        (self.clients, self.keys, self.think_us) = (1, 4, MILLI..=200 * MILLI);
+        self.partitions = *rng.pick(&[1, 2]);
+        self.forward = *rng.pick(&[500, 1000]);
+        self.check_every = 32;
+        self.fault_gap_us = 100 * MILLI..=*rng.pick(&[1000, 2500]) * MILLI;
+        (self.pause_us, self.lag_us) = (500 * MILLI..=1800 * MILLI, 50 * MILLI);
+        self.faults.extend([(4, Kind::Pause), (2, Kind::Suspend), (2, Kind::ClockRate), (2, Kind::SlowDisk)]);
+        if self.spares > 0 {
+            self.replacements = 2;
+            self.faults.push((1, Kind::LoseVolume));
+        }
     }
 
     fn tune_rings(&mut self, profile: Profile) {

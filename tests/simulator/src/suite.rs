@@ -4,7 +4,7 @@ use crate::profile::Profile;
 use crate::world::{Report, run};
 
 /// The seeds that `simulator` runs twice. `seeds` skips them.
-pub const QUICK_SEEDS: [(u64, Profile); 13] = [
+pub const QUICK_SEEDS: [(u64, Profile); 14] = [
     (1, Profile::General),
     (2, Profile::General),
     (3, Profile::Crashes),
@@ -18,6 +18,7 @@ pub const QUICK_SEEDS: [(u64, Profile); 13] = [
     (11, Profile::Watches),
     (12, Profile::Moments),
     (13, Profile::Damage),
+    (14, Profile::Keyspaces),
 ];
 
 /// Runs a seed.

@@ -14,6 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use annulus_core::bugs;
 use annulus_core::id::GroupId;
 use annulus_core::map::{Desired, Map, Member as MapMember, MemberState};
 use annulus_core::partition::Consistency;
@@ -29,6 +30,10 @@ use crate::error::{RunError, catch_panic};
 use crate::events::{ClientEvent, Event, NodeEvent, WatcherEvent};
 use crate::faults::{Counters, Fault, FaultEvent};
 use crate::history::{History, StaleRead};
+use crate::keyspaces::coverage::Coverage;
+use crate::keyspaces::keyspace_client::KeyspaceClient;
+use crate::keyspaces::record::Record as KeyspaceRecord;
+use crate::keyspaces::watcher::KeyspaceWatcher;
 use crate::locks::lock_client::{LockClient, Shared};
 use crate::locks::observations::Observations;
 use crate::locks::record::Record;
@@ -76,6 +81,7 @@ pub struct Report {
     /// Number of completed client operations.
     pub answered: usize,
     pub moments: moments::Counts,
+    pub keyspaces: Coverage,
     /// `None` if the run passed.
     pub failure: Option<RunError>,
 }
@@ -105,7 +111,9 @@ pub(super) struct World {
     lock_clients: Vec<LockClient>,
     pub(super) txn_clients: Vec<TxnClient>,
     moment_clients: Vec<MomentClient>,
+    keyspace_clients: Vec<KeyspaceClient>,
     pub(super) watchers: Vec<Watcher>,
+    pub(super) keyspace_watchers: Vec<KeyspaceWatcher>,
     /// Number of connections that watchers have opened.
     pub(super) watch_connections: u64,
     fences: Fences,
@@ -132,7 +140,7 @@ pub fn run(seed: u64, profile: Profile) -> Report {
     let mut rng = Rng::new(seed);
     let scenario = Scenario::draw(&mut rng, profile);
     let mut world = World::new(format_args!("seed {seed}, {profile:?}"), scenario, rng);
-    let ended = catch_panic(|| world.run());
+    let ended = bugs::with_small_limits(|| catch_panic(|| world.run()));
     world.report(ended.err())
 }
 
@@ -184,12 +192,18 @@ impl World {
         let txn_clients =
             first..if scenario.txns.txn_clients == 0 { first } else { first + scenario.txns.txn_clients + 1 };
         let moment_clients = txn_clients.end..txn_clients.end + scenario.moment_clients;
+        let keyspace_clients = moment_clients.end..moment_clients.end + scenario.keyspaces.clients;
+        let keyspace_clients =
+            keyspace_clients.map(|number| KeyspaceClient::new(number, &scenario, rng.fork())).collect();
         let moment_clients = moment_clients.map(|number| MomentClient::new(number, rng.fork())).collect();
         let txn_clients = txn_clients.map(|number| TxnClient::new(number, &scenario, rng.fork())).collect();
         let watchers =
             (0..scenario.watches.watchers).map(|number| Watcher::new(number, scenario.keys, rng.fork())).collect();
+        let keyspace_watcher = |number| KeyspaceWatcher::new(number, &scenario.keyspaces, rng.fork());
+        let keyspace_watchers = (0..scenario.keyspaces.watchers).map(keyspace_watcher).collect();
         let txns = TxnRecord { accounts: scenario.txns.accounts, ..TxnRecord::default() };
         let mut env = Environment { trace: Trace::default(), ..Environment::new(&scenario, rng) };
+        env.keyspaces = (scenario.keyspaces.clients > 0).then(|| KeyspaceRecord::new(Arc::clone(&map)));
         env.trace.record(0, format_args!("{title}: {scenario:?}"));
         Self {
             phase_ends: scenario.faulty_us,
@@ -204,7 +218,9 @@ impl World {
             lock_clients,
             txn_clients,
             moment_clients,
+            keyspace_clients,
             watchers,
+            keyspace_watchers,
             watch_connections: 0,
             fences: Fences::default(),
             ring: Ring::default(),
@@ -239,7 +255,15 @@ impl World {
         }
         let answered = self.history.reads.len() + self.history.writes.iter().filter(|w| w.answer.is_some()).count();
         let answered = answered + self.locks.answered() + self.txns.answered();
-        Report { trace: self.env.trace, counters: self.env.counters, answered, moments: self.moments.counts, failure }
+        let keyspaces = self.env.keyspaces.as_ref().map(KeyspaceRecord::coverage).unwrap_or_default();
+        Report {
+            trace: self.env.trace,
+            counters: self.env.counters,
+            answered,
+            moments: self.moments.counts,
+            keyspaces,
+            failure,
+        }
     }
 
     /// Starts the members, and schedules the first client, fault and check events.
@@ -263,11 +287,15 @@ impl World {
         if let Some(last) = self.txn_clients.last_mut() {
             last.free = false;
         }
-        for client in first..first + self.lock_clients.len() + self.txn_clients.len() + self.moment_clients.len() {
+        let users = self.lock_clients.len() + self.txn_clients.len() + self.moment_clients.len();
+        for client in first..first + users + self.keyspace_clients.len() {
             self.env.events.after(300_000, Event::Client { client, what: ClientEvent::Next });
         }
         for watcher in 0..self.watchers.len() {
             self.env.events.after(300_000, Event::Watcher { watcher, what: WatcherEvent::Reconnect { after: 0 } });
+        }
+        for watcher in 0..self.keyspace_watchers.len() {
+            self.env.events.after(300_000, Event::KeyspaceWatcher { watcher, received: None });
         }
         self.env.events.after(500_000, Event::Fault(FaultEvent::Draw));
         self.env.events.after(PROBE_EVERY_US, Event::Probe);
@@ -305,6 +333,8 @@ impl World {
                 self.clients[client].handle(what, world, &mut self.env, &mut self.history)?;
             }
             Event::Watcher { watcher, what } => self.watcher_event(watcher, what)?,
+            Event::KeyspaceWatcher { watcher, received: None } => self.wake_keyspace_watcher(watcher),
+            Event::KeyspaceWatcher { watcher, received: Some(it) } => self.pass_to_keyspace_watcher(watcher, it)?,
             Event::Fault(fault) => self.fault_event(fault)?,
             Event::Probe => {
                 self.env.events.after(PROBE_EVERY_US, Event::Probe);
@@ -344,6 +374,9 @@ impl World {
         let is_round = matches!(what, NodeEvent::Round { .. });
         let result = member.handle(what, &self.scenario, &mut self.env);
         self.after_disk_work(index, result)?;
+        if let Some(violation) = self.env.keyspaces.as_mut().and_then(|record| record.violation.take()) {
+            return Err(violation.into());
+        }
         if is_round {
             self.check_damage(index)?;
         }
@@ -372,10 +405,13 @@ impl World {
         Ok(())
     }
 
-    /// Passes an event to a client of locks, transactions or moments.
+    /// Passes an event to a client of locks, transactions, moments or keyspaces.
     fn user_event(&mut self, number: usize, what: ClientEvent) -> Result<(), RunError> {
         let Self { scenario, map, locks, txns, moments, history, env, .. } = self;
         if let Some(number) = number.checked_sub(self.lock_clients.len() + self.txn_clients.len()) {
+            if let Some(number) = number.checked_sub(self.moment_clients.len()) {
+                return Ok(self.keyspace_clients[number].handle(what, (scenario, map), env)?);
+            }
             return self.moment_clients[number].handle(what, &mut moment_client::Shared { map, record: moments, env });
         }
         if let Some(number) = number.checked_sub(self.lock_clients.len()) {
@@ -472,6 +508,7 @@ impl World {
                 self.lock_clients.iter_mut().for_each(|lock_client| lock_client.free = false);
                 self.txn_clients.iter_mut().for_each(|txn_client| txn_client.free = false);
                 self.moment_clients.iter_mut().for_each(|moment_client| moment_client.healed_at = Some(now));
+                self.keyspace_clients.iter_mut().for_each(KeyspaceClient::finish);
                 let keys = 0..self.scenario.keys;
                 self.order(keys.flat_map(|key| [Order::Read(key, Consistency::Linearizable), Order::Put(key, None)]));
                 self.set_goal();
@@ -508,9 +545,9 @@ impl World {
                 self.enter(Phase::Converging);
             }
             Phase::Converging if self.are_idle() && self.differing().is_none() => {
-                return match self.check_watchers_are_current() {
+                return match self.check_final_state() {
                     Err(_) if now < self.phase_ends => Ok(false),
-                    checked => Ok(checked.map(|()| true)?),
+                    checked => checked.map(|()| true),
                 };
             }
             Phase::Faulty => {}
@@ -527,6 +564,13 @@ impl World {
             _ => return Err(RunError::NotLive(SETTLED_WITHIN_US / 1_000_000)),
         }
         Ok(false)
+    }
+
+    /// Fails if a watcher lags, or a keyspace has work left.
+    fn check_final_state(&mut self) -> Result<(), RunError> {
+        self.check_watchers_are_current()?;
+        self.keyspace_watchers.iter().try_for_each(|watcher| watcher.check_current(self.env.keyspaces()))?;
+        Ok(self.env.keyspaces.iter().try_for_each(KeyspaceRecord::check_idle)?)
     }
 
     /// Gives the first operator a random final state of the ring.
@@ -563,6 +607,7 @@ impl World {
     fn are_idle(&self) -> bool {
         let are_idle = self.clients.iter().all(Client::is_idle) && self.lock_clients.iter().all(LockClient::is_idle);
         let are_idle = are_idle && self.moment_clients.iter().all(MomentClient::is_idle);
+        let are_idle = are_idle && self.keyspace_clients.iter().all(KeyspaceClient::is_idle);
         are_idle && self.txn_clients.iter().all(TxnClient::is_idle)
     }
 

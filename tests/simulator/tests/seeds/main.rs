@@ -4,6 +4,7 @@
 //! - `ANNULUS_PROFILE=Leases`: the profile for that test (default `General`).
 
 use annulus_simulator::faults::{self, Counters, Fault};
+use annulus_simulator::keyspaces::coverage::{Case, Coverage};
 use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};
 use annulus_simulator::{Profile, Report, moments, seeds};
 
@@ -80,12 +81,43 @@ fn damage_is_found_and_repaired() {
 fn targeted_profiles_pass_without_planted_bugs() {
     let count = seed_count().div_ceil(40);
     // The other tests run more seeds of these profiles.
-    let others = Profile::ALL
-        .into_iter()
-        .filter(|profile| ![Profile::General, Profile::Moments, Profile::Damage].contains(profile));
+    let own_tests =
+        [Profile::General, Profile::Moments, Profile::Damage, Profile::Keyspaces, Profile::DamagedKeyspaces];
+    let others = Profile::ALL.into_iter().filter(|profile| !own_tests.contains(profile));
     let failures: Vec<String> =
         others.flat_map(|profile| run_seeds(count, profile, drop)).filter_map(|(_, ran)| ran.err()).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn keyspaces_match_their_model() {
+    let (mut coverage, mut counters, mut failures) = (Coverage::default(), Counters::default(), Vec::new());
+    let count = seed_count().div_ceil(5).max(SEEDS);
+    for (count, profile) in [(count, Profile::Keyspaces), (count / 4, Profile::DamagedKeyspaces)] {
+        for (_, ran) in run_seeds(count, profile, |report| (report.keyspaces, report.counters)) {
+            match ran {
+                Ok((covered, counted)) => {
+                    coverage.merge(&covered);
+                    counters.merge(&counted);
+                }
+                Err(failure) => failures.push(failure),
+            }
+        }
+    }
+    println!("{} seeds with keyspaces: {coverage:?}; {counters}", count + count / 4);
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    coverage.assert_has(&[Case::RevisionInPortions, Case::ExpiryInPortions, Case::CreatedAgain, Case::UnknownOutcome]);
+    coverage.assert_has(&[
+        Case::WatchEvents,
+        Case::WatchProgress,
+        Case::WatchParts,
+        Case::WatchMoved,
+        Case::WatchCompacted,
+    ]);
+    let of_members = [Fault::Crash, Fault::Pause, Fault::ClockRate, Fault::Cut, Fault::OlderReleaseRejected];
+    for fault in of_members.into_iter().chain([Fault::WriteLost, Fault::MoveFinished, Fault::ReplicaRepaired]) {
+        assert!(counters.of(fault) > 0, "{fault:?} never happened");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The quick tests of the simulator: a few seeds, every planted bug, and the cost of a growing store.
+//! The quick tests of the simulator: a few seeds, every planted bug, the model of keyspaces, and the cost of a growing store.
 //!
 //! These variables choose the run of `replay`:
 //!
@@ -7,6 +7,7 @@
 //! - `ANNULUS_BUG=vote-not-persisted`: enables a known bug.
 
 mod growth;
+mod keyspace_model;
 mod planted_bugs;
 
 use annulus_core::bugs;

@@ -317,6 +317,36 @@ fn a_check_that_ignores_a_difference_is_caught() {
 }
 
 #[test]
+fn a_keyspace_read_without_the_leader_lease_is_caught() {
+    is_caught(Bug::KeyspaceReadWithoutLease, Profile::Keyspaces);
+}
+
+#[test]
+fn a_keyspace_lease_that_ends_early_is_caught() {
+    is_caught(Bug::KeepAliveIgnored, Profile::Keyspaces);
+}
+
+#[test]
+fn a_visible_part_of_a_keyspace_revision_is_caught() {
+    is_caught(Bug::UnfinishedRevisionVisible, Profile::Keyspaces);
+}
+
+#[test]
+fn a_keyspace_that_removes_too_much_history_is_caught() {
+    is_caught(Bug::SweepPassesFloor, Profile::Keyspaces);
+}
+
+#[test]
+fn a_gap_in_a_keyspace_watch_is_caught() {
+    is_caught(Bug::KeyspaceWatchGap, Profile::Keyspaces);
+}
+
+#[test]
+fn a_repeat_in_a_keyspace_watch_is_caught() {
+    is_caught(Bug::KeyspaceWatchRepeat, Profile::Keyspaces);
+}
+
+#[test]
 fn every_known_bug_has_a_test() {
     let source = include_str!("planted_bugs.rs");
     for (name, bug) in bugs::ALL {
