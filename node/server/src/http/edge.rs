@@ -14,6 +14,7 @@ use http::header::HeaderValue;
 use tokio::sync::watch::Receiver;
 use tokio::time::sleep;
 
+use super::etcd::watch::feeds::Feeds;
 use super::lock_lookups::Lookups;
 use super::port::Port;
 use super::query;
@@ -39,6 +40,7 @@ pub(super) struct Edge<R> {
     cluster: RefCell<(Option<ClusterId>, String)>,
     member: OnceCell<MemberId>,
     pub(super) lookups: Lookups,
+    pub(super) keyspace_feeds: Feeds,
     pub(super) transactions: Transactions<R>,
     shutdown: Receiver<bool>,
 }
@@ -48,7 +50,8 @@ impl<R: Router> Edge<R> {
         let epoch = RefCell::new((0, HeaderValue::from(0)));
         let transactions = Transactions::new(Rc::clone(&router), Arc::clone(&resources.metrics));
         let (lookups, cluster) = (Lookups::default(), RefCell::default());
-        Self { port, router, resources, epoch, cluster, member: OnceCell::new(), lookups, transactions, shutdown }
+        let (member, keyspace_feeds) = (OnceCell::new(), Feeds::default());
+        Self { port, router, resources, epoch, cluster, member, lookups, keyspace_feeds, transactions, shutdown }
     }
 
     /// Returns the current map, or the problem `not-bootstrapped`.

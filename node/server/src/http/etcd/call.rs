@@ -49,7 +49,7 @@ pub(super) struct Call<R> {
     credentials: Credentials,
     may_write: bool,
     creates: bool,
-    requires_leader: bool,
+    pub(super) requires_leader: bool,
     deadline: Option<Instant>,
     /// Hash of the store's id and the keyspace's name.
     identity: u64,

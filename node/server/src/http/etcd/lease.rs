@@ -27,9 +27,14 @@ pub(super) async fn grant<R: Router>(call: &Call<R>, request: LeaseGrantRequest)
     if ttl > MAX_TTL_S {
         return Err(Status::TTL_TOO_LARGE);
     }
-    let id = if request.id == 0 { (rand::rng().next_u64() >> 1).max(1).cast_signed() } else { request.id };
+    let id = if request.id == 0 { random_id() } else { request.id };
     let (header, _) = call.write(Command::Grant { lease: id, ttl_ms: ttl.cast_unsigned() * 1000 }).await?;
     call.respond(&LeaseResponse { header: call.header(&header), id, ttl, ..LeaseResponse::default() })
+}
+
+/// Returns a positive id for a new lease.
+pub(super) fn random_id() -> i64 {
+    (rand::rng().next_u64() >> 1).max(1).cast_signed()
 }
 
 pub(super) async fn revoke<R: Router>(call: &Call<R>, lease: Lease) -> Result<Response, Status> {

@@ -13,6 +13,7 @@
 
 mod call;
 mod cluster;
+mod concurrency;
 mod credentials;
 mod errors;
 mod kv;
@@ -22,3 +23,4 @@ mod reader;
 mod requests;
 mod responses;
 pub(super) mod serve;
+pub(super) mod watch;

@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
-use super::{cluster, errors, kv, lease, responses};
+use super::{cluster, concurrency, errors, kv, lease, responses, watch};
 use crate::http::edge::Edge;
 use crate::http::gate::Gate;
 use crate::http::headers::Headers;
@@ -178,6 +178,14 @@ async fn handle_other<R: Router>(
             let Empty {} = requests.only().await?;
             lease::list(&call, &mut requests).await
         }
+        Method::Watch => watch::session::handle(call, requests).await,
+        Method::Lock
+        | Method::Unlock
+        | Method::Campaign
+        | Method::Proclaim
+        | Method::Leader
+        | Method::Observe
+        | Method::Resign => concurrency::handle(call, method, requests).await,
         Method::Alarm => {
             cluster::check_alarm(&requests.only().await?)?;
             cluster::describe(&call, method, is_tls).await

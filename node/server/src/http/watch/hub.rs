@@ -34,7 +34,9 @@ pub(crate) struct Hub {
     /// Memory for large events.
     pub(in crate::http) memory: Quota,
     /// Memory for the responses to catch-ups and resets.
-    pub(super) replies: ReplyMemory,
+    pub(in crate::http) replies: ReplyMemory,
+    /// Memory for the recent events in the feeds of all keyspaces.
+    pub(in crate::http) keyspace_events: Quota,
     /// The feed, while there are watches and for a short time after.
     pub(super) active: Mutex<Option<Arc<SharedFeed>>>,
     /// The positions of all partitions, and the time at which they were requested. Locked while they are read.
@@ -85,6 +87,7 @@ impl Hub {
             connections: Quota::new(limits.watches.max_connections, Gauge::default()),
             memory: Quota::new(memory, Gauge::default()),
             replies: ReplyMemory::new(limits.watches.recent_bytes),
+            keyspace_events: Quota::new(limits.watches.recent_bytes, Gauge::default()),
             active: Mutex::default(),
             positions: tokio::sync::Mutex::default(),
             listing_bookmark: Mutex::default(),

@@ -1,0 +1,168 @@
+//! Encodes the responses of a stream of watches, within the member's memory for unsent events.
+
+use annulus_core::keyspace_watch::{Ending, Pass, Rejection, Response, WatchId};
+use annulus_core::partition::keyspace;
+use annulus_etcd::messages::{DELETE, Event, PUT, ResponseHeader, WatchResponse};
+use annulus_etcd::{Code, Format, List, Message, Status};
+use annulus_http::{Quota, Reservation};
+use bytes::Bytes;
+
+/// The id in a response that belongs to no single watch.
+const NO_WATCH: WatchId = -1;
+/// A part up to this size needs no reservation, because the limit on streams accounts for it.
+pub(in crate::http::etcd) const FREE_BYTES: usize = 128 * 1024;
+/// A smaller revision has no fragments, as in etcd.
+const FRAGMENTED_FROM_BYTES: usize = 2 * 1024 * 1024;
+
+/// The next part of a response body.
+pub(super) struct Encoder {
+    format: Format,
+    quota: Quota,
+    max_watches: usize,
+    out: Vec<u8>,
+    memory: Option<Reservation>,
+    /// The size of the measured events of a large revision that are not written yet, as protobuf.
+    unwritten_bytes: usize,
+    is_fragmented: bool,
+}
+
+impl Encoder {
+    pub(super) fn new(format: Format, quota: Quota, max_watches: usize) -> Self {
+        Self { format, quota, max_watches, out: Vec::new(), memory: None, unwritten_bytes: 0, is_fragmented: false }
+    }
+
+    pub(super) fn buffered(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Reserves the memory for events of this size. Returns whether there is room.
+    pub(super) fn reserve(&mut self, event_bytes: usize) -> bool {
+        let encoded = if self.format == Format::Json { event_bytes / 2 * 3 } else { event_bytes };
+        let needed = (self.out.len() + encoded).min(self.quota.limit());
+        match &mut self.memory {
+            _ if needed <= FREE_BYTES => true,
+            Some(memory) => needed <= memory.amount() || memory.grow(needed - memory.amount()),
+            None => {
+                self.memory = self.quota.take(needed);
+                self.memory.is_some()
+            }
+        }
+    }
+
+    /// Returns the encoded responses with their reservation. Without responses, keeps the reservation if a read is next.
+    pub(super) fn take(&mut self, will_read: bool) -> Option<Bytes> {
+        if self.out.is_empty() {
+            self.memory.take_if(|_| !will_read);
+            return None;
+        }
+        let part = Bytes::from(std::mem::take(&mut self.out).into_boxed_slice());
+        let Some(mut memory) = self.memory.take() else { return Some(part) };
+        memory.shrink_to(part.len());
+        Some(memory.hold(part))
+    }
+
+    /// Appends a response. Returns the number of events that it has written.
+    pub(super) fn push(&mut self, header: ResponseHeader, response: Response) -> Result<usize, Status> {
+        let of = |watch_id, revision: u64| WatchResponse {
+            header: Some(ResponseHeader { revision: revision.cast_signed(), ..header }),
+            watch_id,
+            ..WatchResponse::default()
+        };
+        let message = match response {
+            Response::Created { watch, revision } => WatchResponse { created: true, ..of(watch, revision) },
+            Response::Rejected { reason, revision } => {
+                let cancel_reason = self.describe(reason);
+                WatchResponse { created: true, canceled: true, cancel_reason, ..of(NO_WATCH, revision) }
+            }
+            Response::Cancelled { watch, revision } => WatchResponse { canceled: true, ..of(watch, revision) },
+            Response::Compacted { watch, compacted } => {
+                WatchResponse { canceled: true, compact_revision: compacted.cast_signed(), ..of(watch, 0) }
+            }
+            Response::Progress { watch, revision } => of(watch.unwrap_or(NO_WATCH), revision),
+            Response::Events { watch, revision, events } => {
+                WatchResponse { events: convert(events), ..of(watch, revision) }
+            }
+            Response::Part { watch, revision, events, pass } => {
+                return self.push_part(of(watch, revision), convert(events), pass);
+            }
+        };
+        self.write(&message)
+    }
+
+    fn push_part(&mut self, others: WatchResponse, events: Vec<Event>, pass: Pass) -> Result<usize, Status> {
+        let bytes: usize = events.iter().map(|event| List::EVENTS.size(event)).sum();
+        let (is_first, is_last, allows_fragments) = match pass {
+            Pass::Measure { is_first } => {
+                self.unwritten_bytes = bytes + if is_first { 0 } else { self.unwritten_bytes };
+                return Ok(0);
+            }
+            Pass::Send { is_first, is_last, allows_fragments } => (is_first, is_last, allows_fragments),
+        };
+        let length = others.encoded_len() + self.unwritten_bytes;
+        // A compaction between the passes can remove the previous values.
+        let unwritten = self.unwritten_bytes.checked_sub(bytes).filter(|rest| is_last == (*rest == 0));
+        self.unwritten_bytes = unwritten.ok_or_else(|| status_of(Ending::RevisionLost))?;
+        if is_first {
+            self.is_fragmented = allows_fragments && length >= FRAGMENTED_FROM_BYTES;
+        }
+        if self.is_fragmented {
+            return self.write(&WatchResponse { events, fragment: !is_last, ..others });
+        }
+        let (format, out) = (self.format, &mut self.out);
+        out.reserve(bytes);
+        if is_first {
+            format.start_streamed(out, length).map_err(|status| {
+                let text = format!("one revision has {length} bytes of events, and gRPC allows 2 GiB; set `fragment`");
+                Status::new(status.code, text)
+            })?;
+            List::EVENTS.open(format, out, &others);
+        }
+        for (at, event) in events.iter().enumerate() {
+            List::EVENTS.item(format, out, event, is_first && at == 0);
+        }
+        if is_last {
+            List::EVENTS.close(format, out);
+            format.end_streamed(out);
+        }
+        Ok(events.len())
+    }
+
+    fn write(&mut self, message: &WatchResponse) -> Result<usize, Status> {
+        let length = message.encoded_len();
+        self.format.start_streamed(&mut self.out, length)?;
+        self.out.reserve(length);
+        message.write(self.format, &mut self.out);
+        self.format.end_streamed(&mut self.out);
+        Ok(message.events.len())
+    }
+
+    fn describe(&self, reason: Rejection) -> String {
+        match reason {
+            Rejection::NegativeRevision => Status::COMPACTED.to_string(),
+            Rejection::EmptyRange => "mvcc: watcher range is empty".into(),
+            Rejection::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream".into(),
+            Rejection::TooManyWatches => format!(
+                "the limit is {} watches for one member; use another member, or give the members more memory",
+                self.max_watches
+            ),
+        }
+    }
+}
+
+/// Returns the error with which a stream ends.
+pub(super) fn status_of(ending: Ending) -> Status {
+    let text = match ending {
+        Ending::Replaced => "the keyspace was deleted or restored; read the keys, and start the watches again",
+        Ending::RevisionLost => "a large revision was compacted while it was sent; start the watches again",
+    };
+    Status::new(Code::Unavailable, text)
+}
+
+fn convert(events: Vec<keyspace::Event>) -> Vec<Event> {
+    let convert = |keyspace::Event { item, previous }| Event {
+        kind: if item.head.exists() { PUT } else { DELETE },
+        kv: Some(item.into()),
+        prev_kv: previous.map(Into::into),
+    };
+    events.into_iter().map(convert).collect()
+}
