@@ -5,6 +5,7 @@
 mod backups;
 mod damage;
 mod dev;
+mod etcd_watches;
 mod keyspaces;
 mod large;
 mod memory;

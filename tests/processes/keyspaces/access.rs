@@ -31,7 +31,7 @@ fn anonymous(dev: &Dev) -> Etcd {
 }
 
 /// Starts a store with [`RULES`], and returns the clients of alice, bob and carol. The key `owner` is in both keyspaces.
-async fn tenants() -> (Dev, [Etcd; 3]) {
+pub(crate) async fn tenants() -> (Dev, [Etcd; 3]) {
     let mut dev = Dev::new().await;
     dev.set_members(1);
     dev.set_tls(true);
@@ -110,13 +110,16 @@ async fn certificates_and_passwords_select_the_keyspace_until_they_are_revoked()
     };
     assert_rejected(log_in("a-password-that-is-wrong").await, "authentication failed");
     let session = log_in(fs::read_to_string(admin.folder.join("alice.token")).unwrap().trim()).await.unwrap();
-    let header = format!("authorization: {}", session["token"].as_str().unwrap());
-    assert_eq!(owner(&mut alice, &header).await.unwrap(), "alice");
+    let headers = ["token:", "authorization:", "authorization: Bearer"]
+        .map(|start| format!("{start} {}", session["token"].as_str().unwrap()));
+    for header in &headers {
+        assert_eq!(owner(&mut alice, header).await.unwrap(), "alice");
+    }
 
     admin.run("access delete bank", 0);
     assert_rejected(owner(&mut bob, "").await, DENIED);
     admin.run("access token revoke alice", 0);
-    assert_rejected(owner(&mut alice, &header).await, "invalid auth token");
+    assert_rejected(owner(&mut alice, &headers[0]).await, "invalid auth token");
 }
 
 #[tokio::test]

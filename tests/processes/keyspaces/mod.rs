@@ -1,6 +1,6 @@
 //! Keyspaces with real members, through the JSON gateway and the command line.
 
-mod access;
+pub(crate) mod access;
 mod commands;
 mod faults;
-mod scene;
+pub(crate) mod scene;
