@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use annulus_harness::{Cgroup, Http, Store, alone, print_note, until};
-use tokio::time::{Instant, sleep};
+use annulus_harness::{Cgroup, Etcd, Http, Store, alone, print_note, until};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
 
 const MEMBERS: usize = 3;
 const MEMORY_BYTES: u64 = 256 << 20;
@@ -72,6 +74,38 @@ async fn members_stay_within_their_memory_limit_under_large_puts() {
         key.check(address).await;
     }
     assert_no_kills("reading", &store);
+}
+
+#[tokio::test]
+async fn a_range_of_a_keyspace_can_be_larger_than_the_memory_limit() {
+    const KEYS: usize = 500;
+    let _turn = alone().await;
+    let cgroup = match Cgroup::with_memory(MEMORY_BYTES) {
+        Ok(cgroup) => cgroup,
+        Err(error) => return print_note(format!("skipped: the large range, because it needs control groups: {error}")),
+    };
+    let store = Store::in_cgroups(vec![cgroup], PARTITIONS, &[("ANNULUS_CACHE_BYTES", "4MiB")]).await;
+    let (address, value, http) =
+        (&store.spec(0).client_address, Etcd::encode(&"x".repeat(VALUE_BYTES)), Http::default());
+    for key in 0..KEYS {
+        let body = format!(r#"{{"key":"{}","value":"{value}"}}"#, Etcd::encode(&key.to_string()));
+        let put = async || http.send(http::Method::POST, address, "/v3/kv/put", &[], body.clone()).await.ok();
+        until("a put succeeds", WAIT_LIMIT, async || put().await.filter(|response| response.status == 200)).await;
+    }
+    take_peak_mib(store.pid(0));
+
+    let (mut stream, all) = (TcpStream::connect(address).await.unwrap(), r#"{"key":"AA==","range_end":"AA=="}"#);
+    let head = format!("POST /v3/kv/range HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {}", all.len());
+    stream.write_all(format!("{head}\r\n\r\n{all}").as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    timeout(WAIT_LIMIT, stream.read_exact(&mut status)).await.unwrap().unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    // A write to the last key neither waits for the reader, nor changes its response.
+    Etcd::at(address).put("99", "").await.unwrap();
+    let bytes = timeout(3 * WAIT_LIMIT, copy(&mut stream, &mut sink())).await.unwrap().unwrap();
+    assert_eq!(store.cgroup(0).kills(), 0);
+    assert_eq!(bytes / value.len() as u64, KEYS as u64);
+    print_note(format!("a range of {bytes} bytes: peak resident memory {} MiB", take_peak_mib(store.pid(0))));
 }
 
 /// Repeats `step` until the phase has lasted long enough, and enough puts have succeeded.

@@ -53,7 +53,7 @@ pub(crate) async fn tenants() -> (Dev, [Etcd; 3]) {
 /// Opens a connection, with the certificate of a user or without one.
 async fn connect(dev: &Dev, user: Option<&str>) -> Connection {
     let file = |name: &str| Pem::File(dev.data().join("tls").join(name));
-    let identity = user.map(|user| (file(&format!("{user}.crt")), file(&format!("{user}.key"))));
+    let identity = user.map(|user| (file(&format!("user-{user}.crt")), file(&format!("user-{user}.key"))));
     let tls = Connector::new(Options { ca: Some(file("ca.crt")), identity, server_name: None }).unwrap();
     Connection::open(&dev.address(0), Some(&tls), None).await.unwrap()
 }

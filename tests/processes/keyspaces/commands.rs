@@ -3,7 +3,7 @@
 use annulus_harness::{Etcd, until};
 use serde_json::json;
 
-use super::scene::{WAIT_LIMIT, assert_rejected, etcd, json_of, open_store, shell};
+use super::scene::{WAIT_LIMIT, assert_rejected, etcd, json_of, metric, open_store, shell};
 
 #[tokio::test]
 async fn keyspaces_are_created_changed_listed_and_deleted() {
@@ -50,8 +50,7 @@ async fn a_full_keyspace_accepts_puts_after_a_delete_or_a_higher_quota() {
     let listed = json_of(&shell, "keyspaces")["keyspaces"][0].take();
     assert!(listed["keys"] == 2 && listed["bytes"].as_u64() > Some(1_200_000), "{listed}");
     for field in ["bytes", "quota_bytes", "keys", "revision"] {
-        let name = format!("annulus_keyspace_{field}");
-        until(&name, WAIT_LIMIT, async || store.metric(0, &name).await.filter(|found| listed[field] == *found)).await;
+        until(field, WAIT_LIMIT, async || metric(&store, 0, field).await.filter(|found| listed[field] == *found)).await;
     }
     shell.run("keyspaces delete default --yes", 0);
     assert_eq!(etcd.get("c").await, None);

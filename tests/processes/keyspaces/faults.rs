@@ -7,7 +7,7 @@ use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_harness::{Etcd, Store, until};
 use serde_json::json;
 
-use super::scene::{WAIT_LIMIT, assert_rejected, etcd, json_of, open_store, put, shell};
+use super::scene::{WAIT_LIMIT, assert_rejected, etcd, json_of, metric, open_store, put, shell};
 use crate::damage::scene::{ENVIRONMENT, find, flip_text, state_file};
 
 /// Writes the key `leased` with the lease 7.
@@ -23,7 +23,7 @@ async fn put_with_lease(etcd: &Etcd, ttl_s: u64) {
 async fn leader(store: &Store) -> usize {
     until("a member reports the keyspace", WAIT_LIMIT, async || {
         for index in 0..3 {
-            if store.metric(index, "annulus_keyspace_revision").await > Some(0.0) {
+            if metric(store, index, "revision").await.is_some() {
                 return Some(index);
             }
         }

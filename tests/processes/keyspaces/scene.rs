@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
-use annulus_harness::{Credentials, Etcd, Shell, Store, until};
+use annulus_harness::{Credentials, Etcd, Http, Shell, Store, until};
 use serde_json::Value;
 
 pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(60);
@@ -33,6 +33,13 @@ pub(crate) fn json_of(shell: &Shell<'_>, arguments: &str) -> Value {
 /// Repeats a put until it succeeds, and returns its revision.
 pub(crate) async fn put(etcd: &Etcd, key: &str, value: &str) -> u64 {
     until("a put succeeds", WAIT_LIMIT, async || etcd.put(key, value).await.ok()).await
+}
+
+/// Returns a metric of the keyspace `default`, if this member reports it.
+pub(super) async fn metric(store: &Store, index: usize, name: &str) -> Option<u64> {
+    let metrics = Http::default().get(&store.spec(index).admin_address, "/metrics").await.ok()?.text();
+    let series = format!(r#"annulus_keyspace_{name}{{keyspace="default"}} "#);
+    metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
 }
 
 #[track_caller]
