@@ -15,7 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 /// The quotas that all I/O threads share.
 #[derive(Debug)]
-pub(in crate::http) struct Quotas {
+pub(crate) struct Quotas {
     pub(super) streams: Quota,
     bodies: Quota,
     /// The keyspaces with large responses. Each [`Share`] has a strong reference.
@@ -30,7 +30,7 @@ pub(super) struct Share {
 }
 
 impl Quotas {
-    pub(in crate::http) fn new(streams: usize, bodies: Quota) -> Self {
+    pub(crate) fn new(streams: usize, bodies: Quota) -> Self {
         Self { streams: Quota::new(streams, Gauge::default()), bodies, busy: Mutex::default() }
     }
 

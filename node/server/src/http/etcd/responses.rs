@@ -1,6 +1,6 @@
 //! Sends streams of responses, and errors.
 
-use annulus_etcd::{Format, Message, Method, Status};
+use annulus_etcd::{Format, Method, Status};
 use annulus_http::response::content;
 use annulus_http::{Body, Kind, Patience, Problem, Response, Sink, Trailers};
 use bytes::Bytes;
@@ -14,7 +14,6 @@ use crate::router::Router;
 /// The sending side of a stream. Only one part is unsent at a time, and the caller counts the memory of a large one.
 pub(super) struct Responses {
     sink: Sink,
-    format: Format,
     check_access: Box<dyn Fn() -> Result<(), Status>>,
 }
 
@@ -22,10 +21,6 @@ impl Responses {
     /// Waits until the previous part is written to the socket.
     pub(super) async fn ready(&self) {
         self.sink.ready().await;
-    }
-
-    pub(super) async fn send(&self, message: &dyn Message) -> Result<(), Status> {
-        self.send_part(self.format.streamed(message)).await
     }
 
     /// Sends encoded responses, or a part of one, if the caller still has access.
@@ -54,7 +49,7 @@ where
     let (sink, body) =
         Sink::new(Patience { places: resources.watches.open.clone(), memory: resources.watches.memory.clone() });
     let (call, checked, (trailers, later)) = (call.clone(), call.clone(), oneshot::channel());
-    let responses = Responses { sink: sink.clone(), format, check_access: Box::new(move || checked.check_access()) };
+    let responses = Responses { sink: sink.clone(), check_access: Box::new(move || checked.check_access()) };
     // Boxed, because the task would otherwise store it twice.
     let producing = Box::pin(produce(responses));
     tokio::task::spawn_local(async move {

@@ -35,7 +35,7 @@ struct Received<'a, R> {
 }
 
 /// Responds to one call.
-pub(in crate::http) async fn respond<R: Router>(
+pub(crate) async fn respond<R: Router>(
     edge: &Rc<Edge<R>>,
     (gate, connection): (&Rc<Gate>, &Connection),
     (method, format): (Method, Format),

@@ -28,15 +28,15 @@ const CONCURRENCY: usize = 128;
 /// The watches of a member.
 #[derive(Debug)]
 pub(crate) struct Hub {
-    pub(in crate::http) open: Quota,
+    pub(crate) open: Quota,
     /// HTTP/1 connections that serve a watch.
-    pub(in crate::http) connections: Quota,
+    pub(crate) connections: Quota,
     /// Memory for large events.
-    pub(in crate::http) memory: Quota,
+    pub(crate) memory: Quota,
     /// Memory for the responses to catch-ups and resets.
-    pub(in crate::http) replies: ReplyMemory,
+    pub(crate) replies: ReplyMemory,
     /// Memory for the recent events in the feeds of all keyspaces.
-    pub(in crate::http) keyspace_events: Quota,
+    pub(crate) keyspace_events: Quota,
     /// The feed, while there are watches and for a short time after.
     pub(super) active: Mutex<Option<Arc<SharedFeed>>>,
     /// The positions of all partitions, and the time at which they were requested. Locked while they are read.

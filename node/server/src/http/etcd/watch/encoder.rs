@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: WatchId = -1;
 /// A part up to this size needs no reservation, because the limit on streams accounts for it.
-pub(in crate::http::etcd) const FREE_BYTES: usize = 128 * 1024;
+pub(crate) const FREE_BYTES: usize = 128 * 1024;
 /// A smaller revision has no fragments, as in etcd.
 const FRAGMENTED_FROM_BYTES: usize = 2 * 1024 * 1024;
 

@@ -29,7 +29,7 @@ const STALLED_AFTER_POLLS: u32 = 4;
 
 /// The feeds, by the name and the id of their keyspace.
 #[derive(Default)]
-pub(in crate::http) struct Feeds(RefCell<BTreeMap<(Name, u64), Weak<SharedFeed>>>);
+pub(crate) struct Feeds(RefCell<BTreeMap<(Name, u64), Weak<SharedFeed>>>);
 
 /// A feed, and the means to wake its streams.
 pub(super) struct SharedFeed {

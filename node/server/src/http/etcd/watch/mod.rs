@@ -12,6 +12,6 @@
 //! - A stream that can't follow its keyspace ends with `Unavailable`, so that its client resumes at another member.
 
 pub(super) mod encoder;
-pub(in crate::http) mod feeds;
+pub(crate) mod feeds;
 pub(super) mod session;
 pub(super) mod subscription;

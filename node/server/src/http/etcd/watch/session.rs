@@ -37,7 +37,7 @@ struct Session<R> {
 }
 
 /// Starts a stream of watches.
-pub(in crate::http::etcd) async fn handle<R: Router>(call: Call<R>, requests: Requests) -> Result<Response, Status> {
+pub(crate) async fn handle<R: Router>(call: Call<R>, requests: Requests) -> Result<Response, Status> {
     let watches = &call.edge.resources.watches;
     let mut session = Session {
         subscription: Subscription::start(&call).await?,

@@ -23,8 +23,8 @@ pub(super) const PAUSE: Duration = Duration::from_millis(20);
 const MAX_REPLY_BYTES: usize = 2 * (BATCH_BYTES as usize + MAX_REQUEST_BYTES);
 
 /// A stream in its feed. Dropping it ends its watches.
-pub(in crate::http::etcd) struct Subscription<R> {
-    pub(in crate::http::etcd) stream: Stream,
+pub(crate) struct Subscription<R> {
+    pub(crate) stream: Stream,
     pub(super) call: Call<R>,
     pub(super) wake: Rc<Notify>,
     shared: Rc<SharedFeed>,
@@ -40,7 +40,7 @@ impl<R> Drop for Subscription<R> {
 
 impl<R: Router> Subscription<R> {
     /// Starts a stream without watches.
-    pub(in crate::http::etcd) async fn start(call: &Call<R>) -> Result<Self, Status> {
+    pub(crate) async fn start(call: &Call<R>) -> Result<Self, Status> {
         let (header, _) = call.read(Read::Status, Consistency::Linearizable).await.map_err(|status| match status {
             status if status == Status::NO_LEADER => no_leader(call),
             // etcd's client resumes its watches only after this code.
@@ -57,12 +57,12 @@ impl<R: Router> Subscription<R> {
     }
 
     /// Returns the header for a response.
-    pub(in crate::http::etcd) fn header(&self, revision: u64) -> ResponseHeader {
+    pub(crate) fn header(&self, revision: u64) -> ResponseHeader {
         self.call.header(&Header { revision, ..self.shared.feed.borrow().header() }).unwrap_or_default()
     }
 
     /// Waits for events of any watch, for a caller that needs no whole revisions. Returns `None` if a watch has ended.
-    pub(in crate::http::etcd) async fn events(&mut self) -> Result<Option<Vec<Event>>, Status> {
+    pub(crate) async fn events(&mut self) -> Result<Option<Vec<Event>>, Status> {
         loop {
             self.check()?;
             match self.step(&mut |_| true) {
