@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -26,6 +27,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/etcd3"
 	suite "k8s.io/apiserver/pkg/storage/testing"
 	"k8s.io/apiserver/pkg/storage/value"
+	"k8s.io/klog/v2"
 	"k8s.io/utils/clock"
 )
 
@@ -33,6 +35,9 @@ import (
 const valuePrefix = "test!"
 
 var pods = schema.GroupResource{Resource: "pods"}
+
+// The tests provoke errors, which the storage would log with whole objects.
+func init() { klog.SetSlogLogger(slog.New(slog.DiscardHandler)) }
 
 func emptyPod() runtime.Object  { return &example.Pod{} }
 func emptyList() runtime.Object { return &example.PodList{} }

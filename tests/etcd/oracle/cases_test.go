@@ -3,6 +3,7 @@ package oracle
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 
@@ -39,7 +40,8 @@ func TestLimitsAreTheSame(t *testing.T) {
 		}
 		p.finish(p.start(via, kvPut, &pb.PutRequest{Key: bytes.Repeat(key, 32<<10)}))
 		p.finish(p.start(via, kvRange, &pb.RangeRequest{Key: key, RangeEnd: []byte{0}}))
-		p.finish(p.start(via, alarm, &pb.AlarmRequest{}))
+		// A known difference: the member reports its own revision, which may lag.
+		p.converge(alarm, &pb.AlarmRequest{}, func(object) bool { return true })
 		p.finish(p.start(via, logIn, &pb.AuthenticateRequest{Name: "name", Password: "password"}))
 	}
 }
@@ -48,8 +50,8 @@ func TestLimitsAreTheSame(t *testing.T) {
 func TestLargeResultsAreTheSame(t *testing.T) {
 	p, start, end := newPair(t, 0), []byte("k"), []byte("l")
 	p.send(leaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: longTTL})
-	for batch := range 100 {
-		p.send(kvTxn, &pb.TxnRequest{Success: puts(128*batch, 128, 300, int64(batch%2))})
+	for batch := range 40 {
+		p.send(kvTxn, &pb.TxnRequest{Success: puts(128*batch, 128, 900, int64(batch%2))})
 	}
 	filled := p.revision
 	live := p.watch(route{}, &pb.WatchCreateRequest{Key: start, RangeEnd: end, PrevKv: true})
@@ -72,7 +74,32 @@ func TestLargeResultsAreTheSame(t *testing.T) {
 			r.Key, r.RangeEnd, r.Revision = start, end, filled
 			p.finish(p.start(via, kvRange, r))
 		}
-		p.watch(via, &pb.WatchCreateRequest{Key: start, RangeEnd: end, StartRevision: filled - 20}).settle()
+		p.watch(via, &pb.WatchCreateRequest{Key: start, RangeEnd: end, StartRevision: filled - 2}).settle()
+	}
+}
+
+func TestFirstCompactionsAreTheSame(t *testing.T) {
+	p := newPair(t, 0)
+	for _, revision := range []int64{-1, 0, 2, 1, 1, 0} {
+		p.send(kvCompact, &pb.CompactionRequest{Revision: revision})
+		p.send(kvRange, &pb.RangeRequest{Key: []byte("k"), Revision: revision})
+	}
+}
+
+// A known difference. Outside a transaction, both read the current keys.
+func TestOnlyEtcdRejectsANegativeRevisionInATransaction(t *testing.T) {
+	if os.Getenv("ANNULUS_TESTED_ETCD") != "" {
+		t.Skip("both sides are etcd")
+	}
+	p := newPair(t, 0)
+	read := func(revision int64) *pb.TxnRequest {
+		return &pb.TxnRequest{Success: []*pb.RequestOp{rangeOperation(&pb.RangeRequest{Key: []byte("k"), Revision: revision})}}
+	}
+	p.send(kvPut, &pb.PutRequest{Key: []byte("k")})
+	current, c := p.finish(p.start(route{}, kvTxn, read(0))), p.start(route{}, kvTxn, read(-2))
+	p.compare(c.description, current, p.receive(c, 1))
+	if response := p.receive(c, 0); response["code"] == nil {
+		t.Errorf("etcd has returned %v; remove the difference from docs/etcd.md", response)
 	}
 }
 

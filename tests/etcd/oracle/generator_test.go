@@ -151,7 +151,10 @@ func (g *generator) operation(depth int, mayDelete bool) *pb.RequestOp {
 	case kind == 3 && depth > 0:
 		return txnOperation(g.txnRequest(depth-1, mayDelete))
 	}
-	return rangeOperation(g.rangeRequest())
+	r := g.rangeRequest()
+	// See TestOnlyEtcdRejectsANegativeRevisionInATransaction.
+	r.Revision = max(0, r.Revision)
+	return rangeOperation(r)
 }
 
 func (g *generator) watchRequest() *pb.WatchCreateRequest {

@@ -57,7 +57,8 @@ func newPair(t *testing.T, seed uint64) *pair {
 	}
 	etcd.StopAfter(t)
 	p := &pair{T: t, generator: generator{Rand: rand.New(rand.NewPCG(seed, 0)), revision: 1}, outcomes: map[string]int{}}
-	for side, store := range []*servers.Store{etcd, servers.ForTest(t)} {
+	// An election could give a write an unknown outcome. A busy machine must not cause one.
+	for side, store := range []*servers.Store{etcd, servers.ForTest(t, "ANNULUS_ELECTION_TIMEOUT=5s")} {
 		for _, address := range store.Addresses() {
 			connection := must(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy()))
 			t.Cleanup(func() { connection.Close() })

@@ -32,7 +32,8 @@ func runSeed(p *pair) {
 		p.round()
 		// All watches have ended, because etcd reads an event's previous value only when it sends the event.
 		// A watch that starts at the compacted revision depends on the removal of history, so the test awaits that.
-		revision := p.anyRevision()
+		// A known difference: only etcd rejects a repeated compaction of revision 0.
+		revision := cmp.Or(p.anyRevision(), 1)
 		if p.send(kvCompact, &pb.CompactionRequest{Revision: revision, Physical: true})["code"] == nil {
 			p.compacted = revision
 		}

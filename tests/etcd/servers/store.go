@@ -44,9 +44,8 @@ func StartEtcd(program string) (*Store, error) {
 }
 
 // ForTest starts the tested store, and stops it after the test.
-func ForTest(t *testing.T) *Store {
-	// An election could give a write an unknown outcome. A busy machine must not cause one.
-	store, err := StartTested("ANNULUS_ELECTION_TIMEOUT=5s")
+func ForTest(t *testing.T, settings ...string) *Store {
+	store, err := StartTested(settings...)
 	if err != nil {
 		t.Fatal(err)
 	}
