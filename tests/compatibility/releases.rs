@@ -192,8 +192,7 @@ async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success() == succeeds && text.contains(expected), "{arguments}: {text}");
     };
-    until("the format level rises", WAIT_LIMIT, async || (store.plan(0).await.format_level == SUPPORTED).then_some(()))
-        .await;
+    store.until_format_level(SUPPORTED).await;
     backup(&current, "create backups --name first", true, "0 keys");
     backup(&older, "create backups --name second", true, "0 keys");
     backup(&older, "verify backups", true, "no damage");

@@ -149,7 +149,7 @@ async fn a_killed_restore_of_keyspaces_is_resumed_or_cancelled() {
             unfinished += 1;
             if unfinished % 3 == 0 {
                 storage.check(Some(&dev), "cancel-restore", 0, "is cancelled");
-                assert!(names(&admin).await.is_empty());
+                assert_eq!((keys(&etcd).await, admin.restore().await.unwrap().bytes), (Value::Null, 0));
             }
         }
         storage.check(Some(&dev), "restore URL", 0, "restored");
