@@ -6,6 +6,7 @@ mod codec;
 mod groups;
 mod hostile;
 mod keyspace_backups;
+mod keyspace_formats;
 mod keyspace_watches;
 mod old_formats;
 mod outcome_batches;

@@ -188,7 +188,7 @@ fn an_entry_with_a_policy_is_read() {
 }
 
 /// Asserts that a fixture is a `list<bytes>` with the entries of these commands.
-fn assert_entries(fixture: &'static [u8], commands: impl IntoIterator<Item = partition::Command>) {
+pub fn assert_entries(fixture: &'static [u8], commands: impl IntoIterator<Item = partition::Command>) {
     let stored = Reader::new(Bytes::from_static(fixture), "fixture").list(Reader::bytes).expect("a list");
     let entry = |command| partition::Entry { clock_ms: 77, rules: partition::Rules::Second, command };
     let entries: Vec<_> = commands.into_iter().map(entry).collect();
