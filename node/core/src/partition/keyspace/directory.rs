@@ -12,7 +12,7 @@ use crate::partition::txn::Unwritten;
 
 /// All keyspaces that have records.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct Directory {
+pub(crate) struct Directory {
     slots: BTreeMap<u64, Slot>,
     /// The ids of the active keyspaces.
     ids: BTreeMap<Name, u64>,
@@ -92,7 +92,7 @@ impl Directory {
     }
 
     /// Returns the records that the state lacks. The caller writes them.
-    pub(in crate::partition) fn take_unwritten(&mut self) -> impl Iterator<Item = Unwritten> {
+    pub(crate) fn take_unwritten(&mut self) -> impl Iterator<Item = Unwritten> {
         self.slots.values_mut().filter(|slot| slot.is_changed).map(|slot| {
             let new = slot.keyspace.encode();
             slot.is_changed = false;

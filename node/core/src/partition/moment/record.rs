@@ -19,11 +19,11 @@ const OF_KEYSPACE: u8 = 2;
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Consecutive records of a moment.
-pub(in crate::partition) struct Batch {
+pub(crate) struct Batch {
     /// Keys without their prefix, and values.
-    pub(in crate::partition) records: VecDeque<(Bytes, Bytes)>,
+    pub(crate) records: VecDeque<(Bytes, Bytes)>,
     /// The key after the last one here, without its prefix.
-    pub(in crate::partition) next: Option<Bytes>,
+    pub(crate) next: Option<Bytes>,
 }
 
 pub(super) fn moment_key(id: MomentId) -> Bytes {
@@ -45,12 +45,12 @@ pub(super) fn content_key(id: MomentId, kind: u8, key: &[u8]) -> Bytes {
 }
 
 /// Returns the key of a record that a keyspace saves.
-pub(in crate::partition) fn keyspace_content_key(id: MomentId, key: &[u8]) -> Bytes {
+pub(crate) fn keyspace_content_key(id: MomentId, key: &[u8]) -> Bytes {
     content_key(id, OF_KEYSPACE, key)
 }
 
 /// Reads up to `limit` records whose keys are `prefix` followed by at least `from`.
-pub(in crate::partition) fn read_batch(
+pub(crate) fn read_batch(
     state: &dyn State,
     table: TableId,
     (prefix, from): (&[u8], &[u8]),

@@ -10,30 +10,30 @@ pub fn read_name(reader: &mut Reader) -> Result<Name> {
     Name::new(reader.bytes()?).map_err(|_| reader.out_of_range())
 }
 
-pub(in crate::partition) fn write_settings(writer: &mut Writer, settings: Settings) {
+pub(crate) fn write_settings(writer: &mut Writer, settings: Settings) {
     writer.u64(settings.quota_bytes);
     writer.u64(settings.history_ms);
 }
 
-pub(in crate::partition) fn read_settings(reader: &mut Reader) -> Result<Settings> {
+pub(crate) fn read_settings(reader: &mut Reader) -> Result<Settings> {
     Ok(Settings { quota_bytes: reader.u64()?, history_ms: reader.u64()? })
 }
 
-pub(in crate::partition) fn write_lease(writer: &mut Writer, lease: LeaseId) {
+pub(crate) fn write_lease(writer: &mut Writer, lease: LeaseId) {
     writer.u64(lease.cast_unsigned());
 }
 
-pub(in crate::partition) fn read_lease(reader: &mut Reader) -> Result<LeaseId> {
+pub(crate) fn read_lease(reader: &mut Reader) -> Result<LeaseId> {
     reader.u64().map(u64::cast_signed)
 }
 
-pub(in crate::partition) fn write_position(writer: &mut Writer, position: Position) {
+pub(crate) fn write_position(writer: &mut Writer, position: Position) {
     writer.u64(position.revision);
     writer.u32(position.operation);
     writer.u32(position.number);
 }
 
-pub(in crate::partition) fn read_position(reader: &mut Reader) -> Result<Position> {
+pub(crate) fn read_position(reader: &mut Reader) -> Result<Position> {
     Ok(Position { revision: reader.u64()?, operation: reader.u32()?, number: reader.u32()? })
 }
 
@@ -46,7 +46,7 @@ pub(super) fn read_view(reader: &mut Reader) -> Result<View> {
     Ok(View { id: reader.u64()?, before: read_position(reader)? })
 }
 
-pub(in crate::partition) fn write_head(writer: &mut Writer, head: &Head) {
+pub(crate) fn write_head(writer: &mut Writer, head: &Head) {
     write_position(writer, head.position);
     writer.u64(head.create_revision);
     writer.u64(head.version);

@@ -8,7 +8,7 @@ use crate::partition::keyspace::request::{Load, LoadMode};
 use crate::partition::keyspace::response::Loaded;
 use crate::partition::tallies::{read_tally, write_tally};
 
-pub(in crate::partition) fn write_mode(writer: &mut Writer, mode: LoadMode) {
+pub(crate) fn write_mode(writer: &mut Writer, mode: LoadMode) {
     writer.u8(match mode {
         LoadMode::New => 1,
         LoadMode::Replace => 2,
@@ -16,7 +16,7 @@ pub(in crate::partition) fn write_mode(writer: &mut Writer, mode: LoadMode) {
     });
 }
 
-pub(in crate::partition) fn read_mode(reader: &mut Reader) -> Result<LoadMode> {
+pub(crate) fn read_mode(reader: &mut Reader) -> Result<LoadMode> {
     Ok(match reader.u8()? {
         1 => LoadMode::New,
         2 => LoadMode::Replace,

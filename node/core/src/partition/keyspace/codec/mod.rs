@@ -6,6 +6,6 @@ mod requests;
 mod responses;
 
 pub use fields::*;
-pub(in crate::partition) use loads::{read_mode, write_mode};
+pub(crate) use loads::{read_mode, write_mode};
 pub use requests::*;
 pub use responses::*;

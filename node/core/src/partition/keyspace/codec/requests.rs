@@ -209,7 +209,7 @@ fn read_comparison(reader: &mut Reader) -> Result<Comparison> {
     Ok(Comparison { range, target, order })
 }
 
-pub(in crate::partition) fn write_action(writer: &mut Writer, action: &Action) {
+pub(crate) fn write_action(writer: &mut Writer, action: &Action) {
     match action {
         Action::Range { scan, revision } => {
             writer.u8(1);
@@ -235,7 +235,7 @@ pub(in crate::partition) fn write_action(writer: &mut Writer, action: &Action) {
     }
 }
 
-pub(in crate::partition) fn read_action(reader: &mut Reader, depth: usize) -> Result<Action> {
+pub(crate) fn read_action(reader: &mut Reader, depth: usize) -> Result<Action> {
     Ok(match reader.u8()? {
         1 => Action::Range { scan: read_scan(reader)?, revision: reader.option(Reader::u64)? },
         2 => Action::Put {
