@@ -28,6 +28,12 @@ import (
 // pause is the time that a member stays down, and the time between its return and the next kill.
 const pause = 2 * time.Second
 
+// rest follows each round of kills. An election extends all leases by up to ten seconds, so without it no lease would expire.
+const rest = 10 * time.Second
+
+// notice is the time for clients to notice a closed connection. It is shorter than an election.
+const notice = 200 * time.Millisecond
+
 func main() {
 	kills := flag.Bool("kill", false, "kill and restart the members in turn")
 	flag.Parse()
@@ -81,12 +87,19 @@ func killInTurn(ctx context.Context, store *servers.Store, lock int) error {
 			return nil
 		}
 		member := store.Members[count%len(store.Members)]
-		if err := errors.Join(syscall.Flock(lock, syscall.LOCK_EX), member.Kill(), syscall.Flock(lock, syscall.LOCK_UN)); err != nil {
+		if err := errors.Join(syscall.Flock(lock, syscall.LOCK_EX), member.Kill()); err != nil {
+			return errors.Join(err, syscall.Flock(lock, syscall.LOCK_UN))
+		}
+		time.Sleep(notice)
+		if err := syscall.Flock(lock, syscall.LOCK_UN); err != nil {
 			return err
 		}
 		time.Sleep(pause)
 		if err := errors.Join(member.Start(), member.AwaitReads()); err != nil {
 			return err
+		}
+		if (count+1)%len(store.Members) == 0 && ctx.Err() == nil {
+			time.Sleep(rest)
 		}
 	}
 }
