@@ -1,5 +1,7 @@
 //! A client that sends one random request at a time. After the last fault, it must write and read its keyspace.
 
+use std::collections::BTreeMap;
+
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::Consistency;
@@ -24,7 +26,10 @@ pub struct KeyspaceClient {
     requester: Requester,
     /// The member for the next request. The client stays with one that responds, even if that is a former leader.
     member: Option<usize>,
-    open: Option<(Attempt, Call)>,
+    /// The attempt that the client waits for.
+    open: Option<u64>,
+    /// Includes the attempts that have timed out, because a paused leader responds late.
+    unanswered: BTreeMap<u64, (Attempt, Call)>,
     continuation: Option<Request>,
     stage: Stage,
 }
@@ -43,7 +48,16 @@ impl KeyspaceClient {
         let (name, generator) =
             (scenario.keyspaces.name(number), Generator { rng, workload: scenario.keyspaces.workload });
         let requester = Requester::new(number);
-        Self { name, generator, requester, member: None, open: None, continuation: None, stage: Stage::Random }
+        Self {
+            name,
+            generator,
+            requester,
+            member: None,
+            open: None,
+            unanswered: BTreeMap::new(),
+            continuation: None,
+            stage: Stage::Random,
+        }
     }
 
     /// Ends the random requests.
@@ -66,6 +80,7 @@ impl KeyspaceClient {
         let ended = match what {
             // Like the server, the client sends nothing that a member of an older release can't decode.
             ClientEvent::Next if world.1.level < KEYSPACE_LEVEL => None,
+            ClientEvent::Next if self.is_idle() => None,
             ClientEvent::Next => {
                 self.send(world, env);
                 return Ok(());
@@ -75,8 +90,13 @@ impl KeyspaceClient {
             ClientEvent::TxnResponse { .. } => unreachable!("the client uses no coordinator"),
         };
         if let Some((number, reply)) = ended {
-            let Some((attempt, call)) = self.open.take_if(|(open, _)| open.number == number) else { return Ok(()) };
-            self.receive(attempt, &call, reply, env)?;
+            if let Some(reply) = reply {
+                let (attempt, call) = self.unanswered.remove(&number).expect("an attempt has one reply");
+                self.receive(attempt, &call, reply, env)?;
+            }
+            if self.open.take_if(|open| *open == number).is_none() {
+                return Ok(());
+            }
         }
         if !self.is_idle() {
             let delay_us = self.generator.rng.within(100..=world.0.keyspaces.think_us);
@@ -98,20 +118,15 @@ impl KeyspaceClient {
         let limit_us = *rng.pick(&[100_000, 300_000, u64::MAX]);
         let attempt =
             self.requester.send(RequestOptions { group, operation, hint, wait_ms: 0, limit_us }, world, rng, env);
-        self.open = Some((attempt, env.keyspaces().send(self.name.clone(), request, now)));
+        self.open = Some(attempt.number);
+        self.unanswered.insert(attempt.number, (attempt, env.keyspaces().send(self.name.clone(), request, now)));
     }
 
-    fn receive(
-        &mut self,
-        attempt: Attempt,
-        call: &Call,
-        reply: Option<Reply>,
-        env: &mut Environment,
-    ) -> Result<(), Violation> {
+    fn receive(&mut self, attempt: Attempt, call: &Call, reply: Reply, env: &mut Environment) -> Result<(), Violation> {
         env.trace.record(env.events.now(), format_args!("client {} receives {reply:?}", self.requester.client));
         let record = env.keyspaces();
         match reply {
-            Some(Reply::Keyspace(response)) => {
+            Reply::Keyspace(response) => {
                 record.respond(call, &response)?;
                 self.member = Some(attempt.member);
                 self.continuation = self.generator.continuation(&call.request, &response);
@@ -121,15 +136,14 @@ impl KeyspaceClient {
                     (stage, ..) => stage,
                 };
             }
-            Some(Reply::Refused(refusal)) => {
+            Reply::Refused(refusal) => {
                 record.reject(call)?;
                 if let Refusal::NotLeader { leader } = refusal {
                     self.member = leader.map(members_index);
                 }
             }
-            Some(Reply::OutcomeUnknown(_)) => record.truth(&self.name).coverage.add(Case::UnknownOutcome, true),
-            Some(other) => return Err(Violation(format!("{other:?} is no reply to {call:?}"))),
-            None => {}
+            Reply::OutcomeUnknown(_) => record.truth(&self.name).coverage.add(Case::UnknownOutcome, true),
+            other => return Err(Violation(format!("{other:?} is no reply to {call:?}"))),
         }
         Ok(())
     }

@@ -23,6 +23,8 @@ pub struct Model {
     pub(super) visible: u64,
     /// The partition clock of each compaction, by revision.
     pub(super) compactions: BTreeMap<u64, u64>,
+    /// The store may remove the history below this revision without a delay, because it was too large.
+    pub(super) forced_floor: u64,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     /// The last lease that had keys at its end, and the revision that deleted them.
     pub(super) revoked: (LeaseId, u64),

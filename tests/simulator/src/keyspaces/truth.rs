@@ -77,7 +77,14 @@ impl Truth {
         let mut response = None;
         match (self.machine.apply_lazily(&mut self.state, index, entry.encode()).expect(READABLE), &entry.command) {
             (Applied::Keyspace(mut applied), partition::Command::Keyspace(name, command)) => {
-                self.check_command(name, command, &applied.response, times.sent_us)?;
+                let status = before.iter().find(|status| status.name == *name);
+                let excess = status.filter(|_| matches!(command, Command::Txn(_))).map_or(0, excess_of_history);
+                if excess >= 1 {
+                    newest(&mut self.models, name).forced_floor = applied.response.header.compacted;
+                }
+                if excess < 2 || applied.response.result != Err(Failure::Blocked) {
+                    self.check_command(name, command, &applied.response, times.sent_us)?;
+                }
                 self.machine.add_pages(&self.state, &mut applied).expect(READABLE);
                 response = Some(applied.response);
             }
@@ -203,7 +210,7 @@ impl Truth {
     /// Returns the revision below which the store may have removed the history.
     pub(super) fn floor(&self, model: &Model) -> u64 {
         let is_old = |(_, at_ms): &(&u64, &u64)| **at_ms + tunable(30_000, 1500) <= self.machine.clock_ms();
-        model.compactions.iter().rfind(is_old).map_or(0, |(revision, _)| *revision)
+        model.compactions.iter().rfind(is_old).map_or(0, |(revision, _)| *revision).max(model.forced_floor)
     }
 
     /// Checks the keys and events in a response of any replica.
@@ -231,6 +238,12 @@ impl Truth {
             same("last finished revision", model.visible, model.revision())
         })
     }
+}
+
+/// Returns how far a history is beyond its limit. From 1 on, a put may end the delay of its removal. From 2 on, puts may wait.
+fn excess_of_history(status: &Status) -> u64 {
+    let quota = status.settings.quota_bytes;
+    status.history_bytes.saturating_sub(quota.saturating_sub(status.bytes).max(quota / 8)) / (quota / 4 + (4 << 20))
 }
 
 fn newest<'a>(models: &'a mut BTreeMap<Name, Vec<Model>>, name: &Name) -> &'a mut Model {

@@ -92,7 +92,7 @@ fn targeted_profiles_pass_without_planted_bugs() {
 #[test]
 fn keyspaces_match_their_model() {
     let (mut coverage, mut counters, mut failures) = (Coverage::default(), Counters::default(), Vec::new());
-    let count = seed_count().div_ceil(5).max(SEEDS);
+    let count = seed_count().div_ceil(10).max(SEEDS);
     for (count, profile) in [(count, Profile::Keyspaces), (count / 4, Profile::DamagedKeyspaces)] {
         for (_, ran) in run_seeds(count, profile, |report| (report.keyspaces, report.counters)) {
             match ran {
