@@ -90,7 +90,8 @@ fn configuration_has_the_real_resource_fields() {
 fn the_api_page_lists_every_route() {
     let api: Value = serde_json::from_str(&page("node/api/src/openapi/openapi.json")).unwrap();
     let rows = api["paths"].as_object().unwrap().iter().map(|(path, route)| {
-        let methods = ["get", "put", "post", "delete"].into_iter().filter(|method| route.get(method).is_some());
+        let methods =
+            ["get", "put", "post", "patch", "delete"].into_iter().filter(|method| route.get(method).is_some());
         format!("| `{path}` | {} |", methods.collect::<Vec<_>>().join(", ").to_uppercase())
     });
     assert_contains("docs/http-api.md", rows);
