@@ -153,3 +153,15 @@ fn rejected_json_calls_name_the_remedy_and_keep_the_connection() {
         assert_eq!(server.get("/health").await.status, 503);
     });
 }
+
+#[test]
+fn a_call_that_requires_a_leader_fails_without_one() {
+    client_port(|server| async move {
+        let grpc = Grpc::connect(&server).await;
+        // The fake has no leader for the first partition.
+        let assignments = map().assignments[..1].to_vec();
+        *server.fake.map.borrow_mut() = Some(Arc::new(Map { level: KEYSPACE_LEVEL, assignments, ..map() }));
+        assert_eq!(grpc.call("KV/Put", &[("hasleader", "true")], put()).await, "14 etcdserver: no leader");
+        assert!(server.fake.submitted.borrow().is_empty());
+    });
+}
