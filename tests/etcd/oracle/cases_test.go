@@ -78,6 +78,18 @@ func TestLargeResultsAreTheSame(t *testing.T) {
 	}
 }
 
+// The check for duplicate keys ignores a delete without an end, so one revision can change a key twice.
+func TestTwoChangesOfAKeyHaveTheSameEvents(t *testing.T) {
+	p, key := newPair(t, 0), []byte("k")
+	put := putOperation(&pb.PutRequest{Key: key, PrevKv: true})
+	deletion := deleteOperation(&pb.DeleteRangeRequest{Key: key, RangeEnd: []byte{0}, PrevKv: true})
+	stream := p.watch(route{}, &pb.WatchCreateRequest{Key: key, PrevKv: true})
+	for _, operations := range [][]*pb.RequestOp{{put, deletion}, {put}, {put, deletion}, {put}, {deletion, put}, {deletion, put, deletion}} {
+		p.send(kvTxn, &pb.TxnRequest{Success: operations})
+	}
+	stream.settle()
+}
+
 func TestFirstCompactionsAreTheSame(t *testing.T) {
 	p := newPair(t, 0)
 	for _, revision := range []int64{-1, 0, 2, 1, 1, 0} {

@@ -30,6 +30,8 @@ type pair struct {
 	differences int
 	// Number of responses for each method and error.
 	outcomes map[string]int
+	// Revisions that may have changed a key twice. If etcd compacts exactly there, it loses one of the changes.
+	mixedRevisions []int64
 }
 
 // call is one request that is running on both sides.

@@ -34,6 +34,9 @@ func runSeed(p *pair) {
 		// A watch that starts at the compacted revision depends on the removal of history, so the test awaits that.
 		// A known difference: only etcd rejects a repeated compaction of revision 0.
 		revision := cmp.Or(p.anyRevision(), 1)
+		for slices.Contains(p.mixedRevisions, revision) {
+			revision--
+		}
 		if p.send(kvCompact, &pb.CompactionRequest{Revision: revision, Physical: true})["code"] == nil {
 			p.compacted = revision
 		}
@@ -84,7 +87,11 @@ func (p *pair) useKeys() {
 	case kind < 7:
 		p.send(kvDelete, p.deleteRequest())
 	case kind < 14:
-		p.send(kvTxn, p.txnRequest(p.IntN(3), p.oneIn(2)))
+		before, depth, mayDelete := p.revision, p.IntN(3), p.oneIn(2)
+		p.send(kvTxn, p.txnRequest(depth, mayDelete))
+		if mayDelete && p.revision > before {
+			p.mixedRevisions = append(p.mixedRevisions, p.revision)
+		}
 	case kind < 19:
 		p.send(kvRange, p.rangeRequest())
 	default:

@@ -161,8 +161,9 @@ pub(super) fn status_of(ending: Ending) -> Status {
 fn convert(events: Vec<keyspace::Event>) -> Vec<Event> {
     let convert = |keyspace::Event { item, previous }| Event {
         kind: if item.head.exists() { PUT } else { DELETE },
+        // A transaction can delete a key and create it again. As in etcd, the new key has no previous state.
+        prev_kv: previous.filter(|_| item.head.create_revision != item.head.position.revision).map(Into::into),
         kv: Some(item.into()),
-        prev_kv: previous.map(Into::into),
     };
     events.into_iter().map(convert).collect()
 }
