@@ -57,6 +57,8 @@ struct Pages {
     first: Option<Page>,
     count: u64,
     matched: u64,
+    /// Memory of all items so far.
+    bytes: u64,
 }
 
 /// Returns the memory of an item.
@@ -75,7 +77,9 @@ impl Pages {
                 _ => return Err(Status::UNEXPECTED_OUTPUT),
             },
         };
-        source.reserve(held + COPIES * page.items.iter().map(weight).sum::<usize>()).await?;
+        let bytes = page.items.iter().map(weight).sum::<usize>();
+        source.reserve(held + COPIES * bytes).await?;
+        self.bytes += bytes as u64;
         self.count += page.count;
         self.matched += page.matched;
         scan.limit = scan.limit.saturating_sub(page.items.len() as u64);
@@ -120,7 +124,7 @@ impl Listing {
 
     fn pages(&self, first: Option<Page>) -> Pages {
         let scan = Scan { with_values: self.query.order.is_some_and(Order::needs_values), ..self.query.scan.clone() };
-        Pages { view: self.view, rest: Some(scan), first, count: 0, matched: 0 }
+        Pages { view: self.view, rest: Some(scan), first, count: 0, matched: 0, bytes: 0 }
     }
 
     /// Takes the first page if it is the whole result. Otherwise the listing must be measured.
@@ -147,6 +151,8 @@ impl Listing {
         if let Some(order) = self.query.order {
             let mut items = pages.select(source, (order, None, limit), *kept).await?;
             let (mut left, mut sorted_bytes) = (pages.matched.min(limit), 0);
+            // The first pass has seen all items. With a limit, their mean size is an estimate.
+            check_sorted(pages.bytes / pages.matched.max(1) * left)?;
             loop {
                 left = left.saturating_sub(items.len() as u64);
                 sorted_bytes += items.iter().map(weight).sum::<usize>();

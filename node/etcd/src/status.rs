@@ -132,9 +132,9 @@ impl From<Failure> for Status {
             Failure::KeyspaceExists => unmet("the keyspace already exists"),
             Failure::TooManyKeyspaces => unmet("the partition has no room for another keyspace; delete an unused one"),
             Failure::Replaced => Self::new(Code::Unavailable, "the keyspace was restored or created again; retry"),
-            Failure::ComparesTooMuch => {
-                Self::invalid(format!("the comparisons read more than {MAX_COMPARED_KEYS} keys; use smaller ranges"))
-            }
+            Failure::ComparesTooMuch => Self::invalid(format!(
+                "the comparisons read more than {MAX_COMPARED_KEYS} keys, 14000 values or 64 MiB; compare less"
+            )),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use annulus_types::id::RequestId;
 
-use crate::partition::keyspace::{self, Changes, ChangesQuery, Header, Name, Output, Response};
+use crate::partition::keyspace::{self, Changes, ChangesQuery, Failure, Header, Name, Output, Response};
 use crate::partition::{Command, Partition};
 use crate::replica::Replica;
 use crate::replica::error::Error;
@@ -14,6 +14,8 @@ use crate::time::Instant;
 
 /// Maximum number of requests that wait for the changes of a partition's keyspaces.
 const MAX_WAITERS: usize = 16_384;
+/// Maximum number of unapplied entries that copy stored values. The memory budgets see only the size of the entries.
+const MAX_COPYING: usize = 4;
 
 impl Replica {
     /// Adds the term to a response.
@@ -30,10 +32,22 @@ impl Replica {
         command: keyspace::Command,
         round: &mut Round,
     ) {
-        match self.partition().and_then(|partition| partition.blocked_response(&name, &command)) {
-            Some(response) => round.replies.push((id, self.keyspace_reply(response))),
-            None => self.propose_command(now, id, deadline, Command::Keyspace(name, command), round),
+        if let Some(response) = self.partition().and_then(|partition| partition.blocked_response(&name, &command)) {
+            return round.replies.push((id, self.keyspace_reply(response)));
         }
+        if command.copies_values() {
+            let unapplied = self.applied().index + 1..self.last_index() + 1;
+            self.pending.copying.retain(|index| unapplied.contains(index));
+            if self.pending.copying.len() >= MAX_COPYING {
+                let header =
+                    self.partition().and_then(|partition| partition.keyspace_header(&name)).unwrap_or_default();
+                return round
+                    .replies
+                    .push((id, self.keyspace_reply(Response { header, result: Err(Failure::Blocked) })));
+            }
+            self.pending.copying.push(unapplied.end);
+        }
+        self.propose_command(now, id, deadline, Command::Keyspace(name, command), round);
     }
 
     /// Serves a read. The caller has checked its consistency.

@@ -19,6 +19,8 @@ pub struct Pending {
     pub reads: Reads,
     /// Requests that wait for a lock.
     pub lock_waits: LockWaits,
+    /// Indexes of the proposed entries that copy stored values.
+    pub copying: Vec<u64>,
 }
 
 impl Pending {

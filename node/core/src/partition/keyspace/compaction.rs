@@ -54,12 +54,20 @@ impl Keyspace {
 
     /// Keeps the history within its limit. Call this before a put.
     pub(super) fn limit_history(&mut self) -> Result<(), Failure> {
-        let (excess, slack) = (self.excess_bytes(), self.settings.quota_bytes / 4 + SLACK_BYTES);
-        if excess > slack && self.floor < self.compacted {
+        if self.excess_bytes() > self.slack_bytes() && self.floor < self.compacted {
             self.raise_floor(self.compacted);
         }
+        if self.blocks_puts() { Err(Failure::Blocked) } else { Ok(()) }
+    }
+
+    /// Whether puts must wait for the sweep, and would not even end a grace period.
+    pub(super) fn blocks_puts(&self) -> bool {
         let can_shrink = self.is_sweeping() || self.compacted < self.revision;
-        if excess > 2 * slack && can_shrink { Err(Failure::Blocked) } else { Ok(()) }
+        self.excess_bytes() > 2 * self.slack_bytes() && can_shrink && self.floor == self.compacted
+    }
+
+    fn slack_bytes(&self) -> u64 {
+        self.settings.quota_bytes / 4 + SLACK_BYTES
     }
 
     /// Returns the time of the next step of [`Editor::compact_itself`].

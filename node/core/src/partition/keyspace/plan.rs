@@ -130,7 +130,13 @@ fn is_true(records: Records<'_>, end: Position, comparison: &Comparison, budget:
     let (mut has_keys, mut all_fit, mut unread) = (false, true, Vec::new());
     let rest = records.visit(range, end, budget, |_, head| {
         has_keys = true;
-        let Some(found) = order_of_number(head, target) else {
+        let by_length = match target {
+            Target::Value(value) if !comparison.orders_values() => {
+                Some((head.value_bytes as usize).cmp(&value.len())).filter(|order| order.is_ne())
+            }
+            _ => None,
+        };
+        let Some(found) = order_of_number(head, target).or(by_length) else {
             unread.push(*head);
             return Some(LOOKUP_WORK + head.value_bytes as usize / BYTES_PER_WORK);
         };

@@ -206,6 +206,11 @@ impl Command {
         }
     }
 
+    /// Whether the command has a put that keeps its value. Its entry is small, but copies the stored value.
+    pub fn copies_values(&self) -> bool {
+        matches!(self, Self::Txn(txn) if txn.any(|action| matches!(action, Action::Put { value: None, .. })))
+    }
+
     /// Whether the command can be sent again after an unknown outcome.
     pub fn is_repeatable(&self) -> bool {
         matches!(self, Self::KeepAlive(_) | Self::Load(_))
@@ -232,14 +237,17 @@ impl Txn {
         self.any(|action| matches!(action, Action::Put { .. } | Action::Delete { .. }))
     }
 
-    /// Returns the number of comparisons and operations, if each is for one key.
+    /// Returns the number of comparisons and operations, if each is for one key, and none orders values.
     pub fn single_keys(&self) -> Option<usize> {
         let is_single = |action: &Action| match action {
             Action::Range { scan: Scan { range, .. }, .. } | Action::Delete { range, .. } => range.end == End::Single,
             Action::Put { .. } => true,
             Action::Txn(_) => false,
         };
-        let are_single = self.comparisons.iter().all(|comparison| comparison.range.end == End::Single)
+        let are_single = self
+            .comparisons
+            .iter()
+            .all(|comparison| comparison.range.end == End::Single && !comparison.orders_values())
             && self.then.iter().chain(&self.otherwise).all(is_single);
         are_single.then_some(self.comparisons.len() + self.then.len() + self.otherwise.len())
     }
@@ -260,6 +268,13 @@ impl Txn {
     fn any(&self, matches: fn(&Action) -> bool) -> bool {
         let mut actions = self.then.iter().chain(&self.otherwise);
         actions.any(|action| if let Action::Txn(txn) = action { txn.any(matches) } else { matches(action) })
+    }
+}
+
+impl Comparison {
+    /// Whether it must read a value of any size. A test for equality reads only values with the length of its target.
+    pub(super) fn orders_values(&self) -> bool {
+        matches!(self.target, Target::Value(_)) && self.order.is_some_and(Ordering::is_ne)
     }
 }
 

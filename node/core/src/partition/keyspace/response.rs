@@ -87,7 +87,7 @@ pub enum Failure {
     QuotaExceeded,
     /// The comparisons exceed [`MAX_COMPARED_KEYS`].
     ComparesTooMuch,
-    /// The keyspace must first finish a large revision or remove history, or the replica lags behind a view. The router retries
+    /// The keyspace must first finish large writes or remove history, or the replica lags behind a view. The router retries
     /// until the deadline.
     Blocked,
 }

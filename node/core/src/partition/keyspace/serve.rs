@@ -40,7 +40,9 @@ impl Partition {
 
     /// Returns the response to a command that would be blocked now. It needs no log entry.
     pub fn blocked_response(&self, name: &Name, command: &Command) -> Option<Response> {
-        let keyspace = self.keyspaces.get(name).filter(|keyspace| keyspace.blocks(command))?;
+        let puts = || matches!(command, Command::Txn(_)) && command.added_bytes().is_some();
+        let keyspace =
+            self.keyspaces.get(name).filter(|keyspace| keyspace.blocks(command) || keyspace.blocks_puts() && puts())?;
         Some(Response { header: keyspace.header(), result: Err(Failure::Blocked) })
     }
 
