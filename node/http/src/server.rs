@@ -31,7 +31,9 @@ use crate::problem::{Kind, Problem};
 use crate::quota::{Quota, Reservation};
 use crate::response::Response;
 
-/// Open requests of one HTTP/2 connection. A gRPC client opens no second connection, and some need a stream for each watch.
+/// Open requests of one HTTP/2 connection.
+const DEFAULT_STREAMS: u32 = 256;
+/// The same on a port with gRPC. A gRPC client opens no second connection, and some need a stream for each watch.
 pub const MAX_STREAMS: u32 = 2304;
 /// Interval of pings on a silent HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -87,6 +89,7 @@ pub struct Accepted {
     source: Option<SocketAddr>,
     on_rejected: OnRejected,
     place: Option<Reservation>,
+    max_streams: u32,
 }
 
 impl Server {
@@ -174,7 +177,19 @@ impl Accepted {
         let source = if let Stream::Tcp(stream) = &stream { stream.peer_addr().ok() } else { None };
         // A socket for IPv6 reports IPv4 clients in another form.
         let source = source.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
-        Self { stream, opening: Vec::new(), source, on_rejected: OnRejected::default(), place: None }
+        Self {
+            stream,
+            opening: Vec::new(),
+            source,
+            on_rejected: OnRejected::default(),
+            place: None,
+            max_streams: DEFAULT_STREAMS,
+        }
+    }
+
+    /// Allows [`MAX_STREAMS`] open requests.
+    pub fn with_grpc(self) -> Self {
+        Self { max_streams: MAX_STREAMS, ..self }
     }
 
     /// Address of the client; `None` for a Unix socket.
@@ -225,7 +240,9 @@ impl Accepted {
         // hyper's auto builder cannot limit the size of heads.
         let ended = match is_http1 {
             true => Box::pin(serve_http1(stream, service, &connection, stop)).await,
-            false => Box::pin(serve_http2(stream, service, executor, &connection, stop)).await.map(|()| None),
+            false => Box::pin(serve_http2(stream, service, executor, self.max_streams, &connection, stop))
+                .await
+                .map(|()| None),
         };
         if let Err(error) = &ended {
             tracing::debug!(%error, "a connection ended with an error");
@@ -290,6 +307,7 @@ async fn serve_http2<E, F>(
     stream: TokioIo<TimedStream>,
     service: impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future = F>,
     executor: E,
+    max_streams: u32,
     connection: &Connection,
     mut stop: watch::Receiver<bool>,
 ) -> hyper::Result<()>
@@ -299,7 +317,7 @@ where
 {
     let mut http = http2::Builder::new(executor);
     http.timer(TokioTimer::new())
-        .max_concurrent_streams(MAX_STREAMS)
+        .max_concurrent_streams(max_streams)
         // The default would end the connection of a client that cancels more than 20 new requests at once.
         .max_pending_accept_reset_streams(256)
         // A longer head gets a response without a body. `Exchange` finds heads that are only a little too long.

@@ -135,6 +135,17 @@ async fn an_open_store_serves_default_only_to_callers_without_a_rule() {
 }
 
 #[tokio::test]
+async fn a_password_without_tls_does_not_lead_to_default() {
+    let (dev, _) = tenants().await;
+    dev.shell().run("security set --clients Open --tls-clients Optional", 0);
+    let plain = Etcd::at(dev.addresses()[0].trim_start_matches("https://"));
+    assert_rejected(
+        plain.call("auth/authenticate", json!({"name": "alice", "password": "any"})).await,
+        "only with TLS",
+    );
+}
+
+#[tokio::test]
 async fn rules_for_keyspaces_survive_a_client_that_does_not_know_them() {
     let (dev, [alice, bob, _]) = tenants().await;
     let admin = dev.shell();

@@ -91,6 +91,7 @@ impl<R: Router + 'static> Edge<R> {
             () = self.stopped() => return,
         };
         let Ok(Ok((accepted, transport))) = opened else { return };
+        let accepted = if self.port == Port::Client { accepted.with_grpc() } else { accepted };
         let gate = Rc::new(Gate::new(self.port, transport));
         let handler = |connection: Arc<Connection>, request: Request<Incoming>| {
             let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
@@ -286,7 +287,11 @@ impl<R: Router + 'static> Edge<R> {
             return Problem::new(Kind::UnknownPath, detail);
         }
         let paths = Route::paths(self.port.into());
-        let hint = if self.port == Port::Client { "; a `/` in a lock's name is written %2F" } else { "" };
+        let hint = if self.port == Port::Client {
+            "; a `/` in a lock's name is written %2F; etcd's API has gRPC and the paths below /v3/"
+        } else {
+            ""
+        };
         let detail =
             format!("there is no `{shown}` on this port, which has {paths}{hint}; {description} describes them");
         Problem::new(Kind::UnknownPath, detail)

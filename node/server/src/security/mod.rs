@@ -72,6 +72,7 @@ pub(crate) struct InEffect {
     pub(crate) tls: Tls,
     pub(crate) verifier: Verifier,
     pub(crate) rules: RuleIndex,
+    pub(crate) has_keyspace_rules: bool,
 }
 
 /// Counts a link without TLS until it is dropped.
@@ -81,7 +82,14 @@ impl InEffect {
     fn new(record: Record, policy: &Policy, keyspace_rules: &KeyspaceRules) -> Arc<Self> {
         let verifier = Verifier::new(policy);
         let rules = RuleIndex::new(policy.rules.values()).with_keyspaces(keyspace_rules.values());
-        Arc::new(Self { record, clients: policy.clients, tls: policy.tls, verifier, rules })
+        Arc::new(Self {
+            record,
+            clients: policy.clients,
+            tls: policy.tls,
+            verifier,
+            rules,
+            has_keyspace_rules: !keyspace_rules.is_empty(),
+        })
     }
 
     pub(crate) fn version(&self) -> u64 {

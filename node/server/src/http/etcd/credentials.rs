@@ -59,6 +59,11 @@ impl Credentials {
     /// Checks the password of `Authenticate`, which is a token.
     pub(super) fn check_password(&self, resources: &Resources, password: &str) -> Result<(), Status> {
         let policy = resources.security.in_effect();
+        // After `AUTH_NOT_ENABLED`, clients continue without a token. A subject with its own keyspace would then write to `default`.
+        if policy.has_keyspace_rules && !self.gate.is_tls() {
+            let reason = "passwords are accepted only with TLS; use https:// instead of http://";
+            return Err(self.reject(resources, None, &Problem::new(Kind::TlsRequired, reason), reason));
+        }
         if policy.clients == Clients::Open && !(self.gate.is_tls() && policy.version() > 0) {
             return Err(Status::AUTH_NOT_ENABLED);
         }
