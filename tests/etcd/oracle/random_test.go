@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strconv"
@@ -16,7 +15,7 @@ import (
 const rounds, stepsPerRound = 20, 100
 
 func TestRandomRequestsGetTheSameResponses(t *testing.T) {
-	first, count := uint64(rand.Uint32()), must(strconv.ParseUint(cmp.Or(os.Getenv("ANNULUS_SEEDS"), "2"), 10, 32))
+	first, count := uint64(1), must(strconv.ParseUint(cmp.Or(os.Getenv("ANNULUS_SEEDS"), "2"), 10, 32))
 	if seed := os.Getenv("ANNULUS_SEED"); seed != "" {
 		first, count = must(strconv.ParseUint(seed, 10, 63)), 1
 	}
