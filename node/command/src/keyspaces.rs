@@ -116,7 +116,7 @@ impl<T: Args> Keyspaces<T> {
         };
         let keyspace = store.send(name.as_str(), action).await?;
         if matches!(action, Action::Change(_)) && keyspace.bytes > keyspace.quota_bytes {
-            eprintln!("annulus: `{name}` is larger than its quota, so it accepts no new keys until others are deleted");
+            eprintln!("annulus: `{name}` is larger than its quota, so it accepts no puts until keys are deleted");
         }
         Ok(match format {
             Format::Json => writeln!(io::stdout(), "{}", json!(keyspace)),

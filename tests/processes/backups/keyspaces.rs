@@ -54,7 +54,7 @@ async fn a_store_with_other_partitions_gets_all_keyspaces() {
     put(&etcd, "m", &"v".repeat(1_500_000), 0).await;
     put(&etcd, &"n".repeat(32 * 1024), "long", 0).await;
     fill(&client(&dev), 20, 20).await;
-    let created = storage.check(Some(&dev), "create URL --key-file key", 0, "23 keys (including 2 keyspaces)");
+    let created = storage.check(Some(&dev), "create URL --key-file key", 0, "23 keys (including those of 2 keyspaces)");
     assert!(!created.contains("takes over"), "{created}");
     put(&etcd, "leased", "changed", 7).await;
     storage.check(Some(&dev), "create URL --key-file key --upload-here", 0, "23 keys");

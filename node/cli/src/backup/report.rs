@@ -43,7 +43,7 @@ pub(super) fn size(bytes: u64) -> String {
 pub(super) fn counts(backup: &Backup) -> String {
     match (keys(backup.keys), backup.moment.keyspaces()) {
         (keys, 0) => keys,
-        (keys, 1) => format!("{keys} (including 1 keyspace)"),
-        (keys, count) => format!("{keys} (including {count} keyspaces)"),
+        (keys, 1) => format!("{keys} (including those of 1 keyspace)"),
+        (keys, count) => format!("{keys} (including those of {count} keyspaces)"),
     }
 }

@@ -112,6 +112,9 @@ async fn restore_keyspace(
              with --dry-run in place of --keyspace; nothing was changed"
         )));
     };
+    if summary.keys == 0 {
+        eprintln!("annulus: `{name}` has no keys as of {time}; --time or --name selects an earlier state");
+    }
     let what = format!("the keyspace `{into}` with {} from `{}` as of {time}", keys(summary.keys), point.backup.name);
     let (text, revision) = if arguments.dry_run {
         repository.check_packs(&point.backup).await.map_err(repository_failure)?;
