@@ -186,7 +186,7 @@ async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
     let store = Store::of_release(&current, 3).await;
     let address = store.addresses(&[0]).remove(0);
     let backup = |program: &Path, arguments: &str, succeeds: bool, expected: &str| {
-        let mut command = std::process::Command::new(program);
+        let mut command = Command::new(program);
         command.env_clear().env("ANNULUS_ENDPOINT", &address).current_dir(folder.path());
         let output = command.arg("backup").args(arguments.split(' ')).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
