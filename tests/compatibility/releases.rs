@@ -199,6 +199,6 @@ async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
     Etcd::at(&address).until_served("kv/put", serde_json::json!({"key": Etcd::encode("key")})).await;
     backup(&older, "create backups --name third", false, "would omit");
     backup(&older, "create archive --continuous", false, "would omit");
-    backup(&current, "create backups --name third", true, "including 1 keyspace");
+    backup(&current, "create backups --name third", true, "including those of 1 keyspace");
     backup(&older, "restore backups", false, "use a newer release");
 }
