@@ -23,6 +23,7 @@
 //! | 10 | the failed conditions in outcomes of transactions; ids of watches from which a reset continues |
 //! | 11 | third rules of partitions: outcomes of transactions with generated names share records; finish steps in the entries of other commands |
 //! | 12 | [keyspaces](crate::partition::keyspace) |
+//! | 13 | fourth rules of partitions: a full keyspace accepts puts that don't enlarge it |
 
 pub use super::codec::SUPPORTED;
 

@@ -28,6 +28,8 @@ pub enum Rules {
     Second,
     /// Rules from format level 11 on: the outcomes of transactions with generated names share records.
     Third,
+    /// Rules from format level 13 on: the quota of a keyspace does not count the values that a transaction replaces.
+    Fourth,
 }
 
 impl Rules {
@@ -36,7 +38,8 @@ impl Rules {
         match level {
             0..3 => Self::First,
             3..11 => Self::Second,
-            11.. => Self::Third,
+            11..13 => Self::Third,
+            13.. => Self::Fourth,
         }
     }
 }
@@ -120,7 +123,7 @@ impl Command {
 /// Usual size of an encoded finish step.
 const STEP_BYTES: usize = 56;
 
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 const WRITE: u8 = 1;
 const EXPIRE: u8 = 2;
 const CONFIGURE: u8 = 3;
@@ -142,6 +145,7 @@ impl Entry {
             Rules::First => 1,
             Rules::Second => 2,
             Rules::Third => 3,
+            Rules::Fourth => 4,
         });
         writer.u64(self.clock_ms);
         write_command(&mut writer, &self.command);
@@ -154,7 +158,8 @@ impl Entry {
         let rules = match reader.version(VERSION)? {
             1 => Rules::First,
             2 => Rules::Second,
-            _ => Rules::Third,
+            3 => Rules::Third,
+            _ => Rules::Fourth,
         };
         let clock_ms = reader.u64()?;
         let command = match reader.u8()? {

@@ -1,4 +1,4 @@
-//! The entries and records of keyspaces, as the first build with format level 12 has written them.
+//! The entries and records of keyspaces, as the first builds with format levels 12 and 13 have written them.
 
 use std::cmp::Ordering;
 
@@ -69,6 +69,16 @@ fn commands() -> Vec<Command> {
 fn the_entries_of_a_keyspace_are_read() {
     let commands = commands().into_iter().map(|command| partition::Command::Keyspace(Name::DEFAULT, command));
     assert_entries(include_bytes!("../fixtures/entries-keyspace"), commands);
+}
+
+/// Added in format level 13.
+#[test]
+fn an_entry_with_the_fourth_rules_is_read() {
+    let put = Action::Put { key: "a".into(), value: Some("one".into()), lease: Some(0), with_previous: false };
+    let command = partition::Command::Keyspace(Name::DEFAULT, Command::Txn(Txn::of(put)));
+    let entry = Entry { clock_ms: 77, rules: Rules::Fourth, command };
+    let bytes = Bytes::from_static(include_bytes!("../fixtures/entry-fourth-rules"));
+    assert_eq!((entry.encode(), Entry::decode(bytes.clone())), (bytes, Ok(entry)));
 }
 
 /// The fixture is a `list<key:bytes value:bytes>` with a deleted keyspace, the load 3 of `loaded`, and `default` with the id 2:

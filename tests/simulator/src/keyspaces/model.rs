@@ -120,7 +120,8 @@ impl Model {
         let actions = actions_on(txn, &mut path.iter());
         let added_bytes = actions.iter().map(|action| self.added_bytes(action)).sum::<Result<u64, _>>()?;
         check_revisions(&actions, self.compacted(), self.revision())?;
-        if added_bytes > 0 && self.bytes() + added_bytes > self.settings.quota_bytes {
+        let growth = added_bytes.saturating_sub(actions.iter().map(|action| self.replaced_bytes(action)).sum());
+        if growth > 0 && self.bytes() + growth > self.settings.quota_bytes {
             return Err(Failure::QuotaExceeded);
         }
         let (start, mut results) = (Position::after(self.revision()), Vec::new());
@@ -151,6 +152,12 @@ impl Model {
             (false, true) => Err(Failure::LeaseNotFound),
             (false, false) => Ok(OVERHEAD_BYTES + (key.len() + value.as_ref().or(old).map_or(0, Bytes::len)) as u64),
         }
+    }
+
+    fn replaced_bytes(&self, action: &Action) -> u64 {
+        let Action::Put { key, .. } = action else { return 0 };
+        let old = self.key(key, Position::after(self.revision()));
+        old.map_or(0, |item| OVERHEAD_BYTES + (key.len() + item.value.len()) as u64)
     }
 
     fn put(&mut self, key: &Bytes, value: Option<Bytes>, lease: Option<LeaseId>, position: Position, clock_ms: u64) {

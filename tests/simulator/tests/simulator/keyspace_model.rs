@@ -26,7 +26,7 @@ impl Run {
     fn apply(&mut self, command: Command) -> Result<Option<Response>, Violation> {
         self.index += 1;
         let times = Times { sent_us: self.clock_ms * 1000, applied_us: self.clock_ms * 1000 };
-        self.truth.apply(self.index, &Entry { clock_ms: self.clock_ms, rules: Rules::Third, command }, times)
+        self.truth.apply(self.index, &Entry { clock_ms: self.clock_ms, rules: Rules::Fourth, command }, times)
     }
 
     /// Sends a request, and reads the rest of its result. Background work runs between the pages.

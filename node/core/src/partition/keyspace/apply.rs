@@ -71,6 +71,7 @@ impl Partition {
             keyspace: self.keyspaces.edit(id),
             budget,
             clock_ms: self.meta.clock_ms,
+            rules: self.rules,
             moments: &mut self.moments,
         }
     }

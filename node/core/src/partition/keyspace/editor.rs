@@ -3,6 +3,7 @@
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
+use crate::partition::entry::Rules;
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
 use crate::partition::keyspace::read::{Budget, Records};
 use crate::partition::keyspace::record::{
@@ -24,6 +25,7 @@ pub(super) struct Editor<'a> {
     pub(super) keyspace: &'a mut Keyspace,
     pub(super) budget: &'a mut Budget,
     pub(super) clock_ms: u64,
+    pub(super) rules: Rules,
     pub(super) moments: &'a mut [Moment],
 }
 

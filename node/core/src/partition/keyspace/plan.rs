@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use crate::partition::entry::Rules;
 use crate::partition::keyspace::model::{Head, Position};
 use crate::partition::keyspace::read::{BYTES_PER_WORK, Budget, LOOKUP_WORK, Records};
 use crate::partition::keyspace::record::OVERHEAD_BYTES;
@@ -51,7 +52,7 @@ pub(super) struct Plan<'a> {
     /// Ranges, puts and deletes.
     pub(super) actions: Vec<&'a Action>,
     /// Size of the puts.
-    pub(super) added_bytes: u64,
+    added_bytes: u64,
 }
 
 impl<'a> Plan<'a> {
@@ -70,10 +71,23 @@ impl<'a> Plan<'a> {
                 return Err(Failure::Compacted.into());
             }
         }
-        if plan.added_bytes > 0 && keyspace.bytes + plan.added_bytes > keyspace.settings.quota_bytes {
-            return Err(Failure::QuotaExceeded.into());
-        }
         Ok(plan)
+    }
+
+    /// Fails if the puts enlarge the keyspace beyond its quota. Deletes of the same transaction make no room.
+    pub(super) fn check_quota(&self, records: Records<'_>, keyspace: &Keyspace, rules: Rules) -> Result<(), Stop> {
+        let mut room = keyspace.settings.quota_bytes.saturating_sub(keyspace.bytes);
+        for action in &self.actions {
+            // Most transactions fit without the keys that they replace, and need no read here.
+            if let Action::Put { key, .. } = action
+                && self.added_bytes > room
+                && rules >= Rules::Fourth
+            {
+                let head = records.current(key)?.head;
+                room += if head.exists() { counted_bytes(key, head.value_bytes as usize) } else { 0 };
+            }
+        }
+        if self.added_bytes > room { Err(Failure::QuotaExceeded.into()) } else { Ok(()) }
     }
 
     /// Returns the scans of the operations, each with its index.
@@ -116,9 +130,14 @@ fn check_put(records: Records<'_>, action: &Action) -> Result<u64, Stop> {
         (true, true) => Err(Failure::KeyAndLeaseNotFound.into()),
         (true, false) => Err(Failure::KeyNotFound.into()),
         (false, true) => Err(Failure::LeaseNotFound.into()),
-        _ if key == COMPACTION_KEY && value_bytes <= COMPACTION_VALUE_BYTES => Ok(0),
-        _ => Ok(OVERHEAD_BYTES + (key.len() + value_bytes) as u64),
+        (false, false) => Ok(counted_bytes(key, value_bytes)),
     }
+}
+
+/// Returns the room that a key needs in the quota.
+fn counted_bytes(key: &[u8], value_bytes: usize) -> u64 {
+    let is_exempt = key == COMPACTION_KEY && value_bytes <= COMPACTION_VALUE_BYTES;
+    if is_exempt { 0 } else { OVERHEAD_BYTES + (key.len() + value_bytes) as u64 }
 }
 
 fn is_true(records: Records<'_>, end: Position, comparison: &Comparison, budget: &mut Budget) -> Result<bool, Stop> {

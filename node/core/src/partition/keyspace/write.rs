@@ -18,6 +18,7 @@ impl Editor<'_> {
     /// Runs a transaction, and adds the scans for its results to `scans`.
     pub(super) fn txn(&mut self, txn: &Txn, scans: &mut Vec<(usize, Scan)>) -> Result<Outcome, Stop> {
         let plan = Plan::new(self.records(), self.keyspace, txn)?;
+        plan.check_quota(self.records(), self.keyspace, self.rules)?;
         if plan.actions.iter().any(|action| matches!(action, Action::Put { .. })) {
             self.keyspace.limit_history()?;
         }

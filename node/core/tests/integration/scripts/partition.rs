@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! put KEY VALUE [if=absent|exists|VERSION] [ttl=D|keep] [name=N] [fence=LOCK:TOKEN]      delete KEY [if=…] …      expire
-//! touch KEY [ttl=D]    a new remaining time      rules first|second|third: the rules of later entries (default: first)
+//! touch KEY [ttl=D]    a new remaining time      rules first|second|third|fourth: the rules of later entries (default: first)
 //! lock acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N]      lock renew LOCK TOKEN [ttl=D]
 //! lock release LOCK TOKEN      lock leave LOCK TOKEN ASKED      extend      locks [PREFIX] [after=LOCK] [limit=N]
 //! lock disconnect LOCK TOKEN ASKED      lead INDEX: a new leader, whose first entry has this index
@@ -247,7 +247,8 @@ impl script::Player for Player {
         let output = match command {
             "put" | "touch" | "delete" => self.change(command, &mut arguments)?,
             "rules" => {
-                self.rules = match arguments.need("first, second or third")? {
+                self.rules = match arguments.need("first, second, third or fourth")? {
+                    "fourth" => Rules::Fourth,
                     "third" => Rules::Third,
                     "second" => Rules::Second,
                     _ => Rules::First,
