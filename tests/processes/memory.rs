@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use annulus_harness::{Cgroup, Etcd, Http, Store, alone, print_note, until};
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -106,6 +107,38 @@ async fn a_range_of_a_keyspace_can_be_larger_than_the_memory_limit() {
     assert_eq!(store.cgroup(0).kills(), 0);
     assert_eq!(bytes / value.len() as u64, KEYS as u64);
     print_note(format!("a range of {bytes} bytes: peak resident memory {} MiB", take_peak_mib(store.pid(0))));
+}
+
+#[tokio::test]
+async fn a_follower_catches_up_with_small_entries_that_copy_more_than_its_memory_limit() {
+    const COPIES: u64 = 400;
+    let _turn = alone().await;
+    let cgroups = match (0..MEMBERS).map(|_| Cgroup::with_memory(MEMORY_BYTES)).collect() {
+        Ok(cgroups) => cgroups,
+        Err(error) => return print_note(format!("skipped: the backlog, because it needs control groups: {error}")),
+    };
+    let mut store = Store::in_cgroups(cgroups, PARTITIONS, &[("ANNULUS_CACHE_BYTES", "4MiB")]).await;
+    let [writer, _, follower] = [0, 1, 2].map(|index| Etcd::at(&store.spec(index).client_address));
+    let key = Etcd::encode("large");
+    writer.until_served("kv/put", json!({"key": key, "value": Etcd::encode(&"x".repeat(VALUE_BYTES))})).await;
+    let local_version = async || {
+        let response = follower.call("kv/range", json!({"key": key, "keys_only": true, "serializable": true})).await;
+        Some(Etcd::number(&response.ok()?["kvs"][0]["version"]))
+    };
+    until("the follower has the key", WAIT_LIMIT, async || local_version().await.filter(|it| *it > 0)).await;
+    store.kill(2);
+    for _ in 0..COPIES {
+        writer.until_served("kv/put", json!({"key": key, "ignore_value": true})).await;
+    }
+    store.start(2);
+    until("the follower catches up", 2 * WAIT_LIMIT, async || {
+        assert_no_kills("catching up", &store);
+        local_version().await.filter(|version| *version > COPIES)
+    })
+    .await;
+    let peak_mib = take_peak_mib(store.pid(2));
+    print_note(format!("a backlog of {COPIES} MB: peak resident memory {peak_mib} MiB"));
+    assert!(peak_mib < 160, "{peak_mib} MiB");
 }
 
 /// Repeats `step` until the phase has lasted long enough, and enough puts have succeeded.

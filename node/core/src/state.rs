@@ -83,6 +83,10 @@ pub trait State {
     fn set_aside(&mut self, table: TableId) {
         self.clear(table);
     }
+    /// Returns the memory of the changes since the last checkpoint began, which is 0 if there are none.
+    fn overlay_bytes(&self) -> usize {
+        0
+    }
     /// Allows the stored formats of this [level](crate::map::level).
     fn set_format_level(&mut self, _level: u16) {}
 }
@@ -98,9 +102,17 @@ pub trait View: Send {
 pub struct MemoryState {
     tables: BTreeMap<TableId, BTreeMap<Bytes, Bytes>>,
     damaged: Vec<TableId>,
+    /// Size of the records that were written since the last [`Self::freeze`].
+    overlay_bytes: usize,
 }
 
 impl MemoryState {
+    /// Returns a copy for a checkpoint, and starts an empty overlay.
+    pub fn freeze(&mut self) -> Self {
+        self.overlay_bytes = 0;
+        self.clone()
+    }
+
     /// Makes all reads of a table fail until it is cleared.
     pub fn damage_table(&mut self, table: TableId) {
         self.damaged.push(table);
@@ -118,10 +130,12 @@ impl State for MemoryState {
     }
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        self.overlay_bytes += key.len() + value.len();
         self.tables.entry(table).or_default().insert(key, value);
     }
 
     fn insert(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        self.overlay_bytes += key.len() + value.len();
         let old = self.tables.entry(table).or_default().insert(key, value);
         assert!(old.is_none(), "an inserted key has no record");
     }
@@ -146,6 +160,10 @@ impl State for MemoryState {
 
     fn damage(&self, table: TableId) -> Option<&str> {
         self.damaged.contains(&table).then_some("a test has damaged it")
+    }
+
+    fn overlay_bytes(&self) -> usize {
+        self.overlay_bytes
     }
 
     fn view(&self, table: TableId) -> Result<Box<dyn View>, Error> {

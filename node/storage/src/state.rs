@@ -34,11 +34,6 @@ impl LaneState {
         Self { active: Overlay::default(), frozen: None, allows_pieces: stored.has_pieces, stored }
     }
 
-    /// Returns the active overlay's size in memory, which is 0 if nothing has changed since the last freeze.
-    pub fn overlay_bytes(&self) -> usize {
-        self.active.bytes()
-    }
-
     /// Returns an upper bound on the disk space that the active overlay's records need, before redb frees any pages.
     pub(super) fn overlay_page_bytes(&self) -> u64 {
         self.active.page_bytes(&self.stored)
@@ -138,6 +133,10 @@ impl State for LaneState {
 
     fn set_aside(&mut self, table: TableId) {
         self.active.set_aside(table);
+    }
+
+    fn overlay_bytes(&self) -> usize {
+        self.active.bytes()
     }
 
     fn set_format_level(&mut self, level: u16) {

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use annulus_core::lane::DiskState;
+use annulus_core::state::State;
 
 use super::disk::{Disk, DiskFile, Space};
 use super::error::is_full;

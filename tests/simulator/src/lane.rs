@@ -20,6 +20,7 @@ use annulus_core::lane::{DiskState, GroupWrite, Input, Inspection, Lane, Output,
 use annulus_core::map::Map;
 use annulus_core::partition;
 use annulus_core::replica::Replica;
+use annulus_core::state::State;
 use annulus_core::time::Instant;
 use annulus_storage::{
     self as storage, Checkpointed, Checkpointer, FollowUp, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Wal,
@@ -192,7 +193,8 @@ impl LaneThreads {
 
     /// Returns true if the caller must schedule a round: there is work, and no round is scheduled yet.
     pub fn schedule_round(&mut self) -> bool {
-        let has_work = (self.takes_inputs() && !self.inbox.is_empty()) || !self.events.is_empty();
+        let has_work =
+            (self.takes_inputs() && !self.inbox.is_empty()) || !self.events.is_empty() || self.lane.can_apply();
         has_work && !std::mem::replace(&mut self.round_scheduled, true)
     }
 

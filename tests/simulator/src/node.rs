@@ -259,6 +259,9 @@ impl Member {
             identity.set_mark(number, opened.mark)?;
             let mut lane = Lane::recover(settings.clone(), opened.state, opened.replay, now)?;
             lane.limit_history(scenario.watches.history_bytes);
+            if env.keyspaces.is_some() {
+                lane.limit_overlay(scenario.limits.overlay_bytes);
+            }
             scenario.check_interval.inspect(|interval| lane.schedule_checks(now, *interval));
             let mine = |group: GroupId| group.0 % scenario.lanes == number;
             match &self.map {
@@ -344,6 +347,9 @@ impl Member {
                 env.work.rounds += 1;
                 let output = env.meter.run(|| self.lanes()[lane].round(now))?;
                 env.counters.add(Fault::LeasesExtended, self.lanes()[lane].take_extensions());
+                if let Some(record) = &mut env.keyspaces {
+                    record.count_backlogs(self.lanes()[lane].lane.replicas());
+                }
                 self.dispatch(lane, output, env);
                 self.check(lane, scenario)?;
             }

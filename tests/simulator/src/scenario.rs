@@ -511,6 +511,8 @@ impl Scenario {
     fn tune_keyspaces(&mut self, profile: Profile, rng: &mut Rng) {
         self.tune_moments(rng);
         self.keyspaces = keyspaces::Plan::draw(rng);
+        // With the smaller overlay, large deletes often wait for a checkpoint.
+        self.limits.overlay_bytes = *rng.pick(&[24 << 10, 64 << 10]);
         self.moment_clients = usize::from(profile == Profile::DamagedKeyspaces);
         (self.clients, self.keys, self.think_us) = (1, 4, MILLI..=200 * MILLI);
         self.partitions = *rng.pick(&[1, 2]);

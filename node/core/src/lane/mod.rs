@@ -121,6 +121,7 @@ pub struct Lane<S> {
     /// Rounds whose writes are not durable yet.
     in_flight: VecDeque<InFlight>,
     pressure: Pressure,
+    backlogs: memory::Backlogs,
     /// Snapshot chunks that wait for the pressure to fall.
     waiting_chunks: WaitingChunks,
     disk: (DiskState, u64),
@@ -180,6 +181,7 @@ impl<S: State> Lane<S> {
             number: 0,
             in_flight: VecDeque::new(),
             pressure: Pressure::None,
+            backlogs: memory::Backlogs::default(),
             waiting_chunks: WaitingChunks::default(),
             disk: (DiskState::default(), u64::MAX),
             map: None,
@@ -457,6 +459,10 @@ impl<S: State> Lane<S> {
         }
         // If this lane has no such replica, the sender has a newer map and will send it.
         let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut) else { return Ok(()) };
+        if entries && replica.backlog_bytes() >= self.backlogs.overlay_limit {
+            // The leader sends them again.
+            return Ok(());
+        }
         let body = match message.body {
             Body::Chunk(chunk) if self.pressure >= Pressure::HoldSnapshots => {
                 self.waiting_chunks.push(from, group, chunk);
@@ -525,6 +531,7 @@ impl<S: State> Lane<S> {
             self.peer(now, from, message)?;
         }
         let mut has_sent_stored = false;
+        self.continue_backlogs();
         self.round.reserve(self.dirty.len());
         self.round.is_disk_behind = self.pressure > Pressure::None;
         loop {
@@ -562,8 +569,10 @@ impl<S: State> Lane<S> {
             snapshots,
             has_stored_entries_due: _,
             is_disk_behind: _,
+            overlay_limit: _,
+            has_backlog,
         } = std::mem::take(&mut self.round);
-        self.round.pace = pace;
+        (self.round.pace, self.backlogs.exist) = (pace, has_backlog);
         self.watches.limit_histories(recorded, &mut self.replicas);
         self.next_chunk = snapshots.then_some(Purpose::Repair).or(self.next_chunk);
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();

@@ -1,4 +1,4 @@
-//! The end of a round: moves Raft's `Ready` into the round and applies committed entries.
+//! The end of a round: moves Raft's `Ready` into the round, and starts to [apply](super::apply) the committed entries.
 
 use annulus_types::id::MemberId;
 use raft::eraftpb::{Message, MessageType};
@@ -10,7 +10,6 @@ use crate::id::GroupId;
 use crate::message::is_sendable;
 use crate::replica::Replica;
 use crate::replica::error::Error;
-use crate::replica::machine::Applied;
 use crate::replica::round::{LeaderChange, Round};
 use crate::replica::write::GroupWrite;
 use crate::state::State;
@@ -22,7 +21,8 @@ impl Replica {
         let mut write = GroupWrite::new(self.group);
         std::mem::swap(&mut write.staged, &mut self.staged);
         let mut written = !write.staged.is_empty();
-        let mut last_ready = None;
+        let (mut last_ready, first_send) = (None, round.sends.len());
+        self.backlog.begin_round();
         self.accept_pending_transfer();
         round.has_stored_entries_due |= self.has_stored_entries_due();
         loop {
@@ -36,11 +36,12 @@ impl Replica {
                 }
                 written |= self.collect_write(now, &mut ready, &mut write, state, round)?;
                 self.collect_messages(now, &mut ready, written, round);
-                let committed = ready.take_committed_entries();
+                self.backlog.add(ready.committed_entries());
                 self.node.advance_append_async(ready);
-                let applied = self.apply(now, committed, state, round);
-                self.unless_damaged(applied, state)?;
+                self.apply(now, state, round)?;
             }
+            // The backlog comes after the `Ready`, because that can have a snapshot which replaces it.
+            self.apply(now, state, round)?;
             self.stop_if_damaged(now, state, round);
             self.accept_pending_transfer();
             // While the disk is behind, a backlog continues only with each tick.
@@ -56,6 +57,7 @@ impl Replica {
                 break;
             }
         }
+        self.hide_backlog(first_send, round);
         self.respond_to_waiters(now, round);
         self.send_keyspace_changes(now, state, round);
         self.notify_watched_followers(round);
@@ -183,54 +185,6 @@ impl Replica {
             let send = self.send(now, message);
             if gated { round.gated.push(send) } else { round.sends.push(send) }
         }
-    }
-
-    fn apply(
-        &mut self,
-        now: Instant,
-        entries: Vec<raft::eraftpb::Entry>,
-        state: &mut dyn State,
-        round: &mut Round,
-    ) -> Result<(), Error> {
-        if entries.is_empty() {
-            return Ok(());
-        }
-        self.unrecorded = true;
-        for entry in entries {
-            if self.is_damaged() {
-                // The snapshot of the repair includes the skipped entries.
-                return Ok(());
-            }
-            let position = LogPosition { index: entry.index, term: entry.term };
-            assert_eq!(position.index, self.applied().index + 1, "entries are applied in order");
-            let was_restoring = self.is_restoring();
-            // The first entry of a new leader is an empty no-op.
-            let (mut applied, steps) = match entry.data.is_empty() {
-                true => (Applied::Nothing, None),
-                false => self.machine.apply(state, position.index, entry.data)?,
-            };
-            self.node.mut_store().set_applied(position);
-            self.record_changes(position, was_restoring, round);
-            match &mut applied {
-                Applied::Keyspace(applied) => {
-                    round.pace.record_write();
-                    self.add_pages(applied, state);
-                }
-                Applied::Configure(configure) => self.configure(*configure, round)?,
-                Applied::Map(changed) => {
-                    round.map_changed |= changed.is_some();
-                    self.map_has_changed();
-                }
-                Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => round.pace.record_write(),
-                Applied::Check(applied) => self.check_applied(now, applied, state)?,
-                Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
-                Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}
-            }
-            self.entry_applied(now, position, (&applied, steps.as_ref()), round);
-        }
-        self.write_back_if_urgent(state);
-        self.node.advance_apply_to(self.applied().index);
-        Ok(())
     }
 
     /// Builds a Raft message locally, as if `from` had sent it. For example, Raft expects a chunked snapshot as a

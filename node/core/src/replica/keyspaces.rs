@@ -14,7 +14,7 @@ use crate::time::Instant;
 
 /// Maximum number of requests that wait for the changes of a partition's keyspaces.
 const MAX_WAITERS: usize = 16_384;
-/// Maximum number of unapplied entries that copy stored values. The memory budgets see only the size of the entries.
+/// Maximum number of unapplied entries that copy stored values. All other writes of the partition wait behind these copies.
 const MAX_COPYING: usize = 4;
 
 impl Replica {

@@ -12,6 +12,7 @@
 //! all messages, writes and replies to the [`Round`].
 
 mod admit;
+mod apply;
 mod backups;
 mod blocked;
 mod candidacy;
@@ -107,6 +108,7 @@ pub struct Replica {
     settings: Settings,
     node: RawNode<Log>,
     machine: Machine,
+    backlog: apply::Backlog,
     generation: u32,
     lease: Lease,
     election: candidacy::Election,
@@ -205,6 +207,7 @@ impl Replica {
             settings,
             node,
             machine: Machine::empty(TableId { group, generation }),
+            backlog: apply::Backlog::default(),
             generation,
             lease: Lease::default(),
             election,
@@ -434,6 +437,7 @@ impl Replica {
     /// Whether `drain` has something to do.
     pub fn has_ready(&self) -> bool {
         self.node.has_ready()
+            || self.has_backlog()
             || !self.staged.is_empty()
             || self.pending.reads.has_waiting()
             || self.commands_waiting() > 0

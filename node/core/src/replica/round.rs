@@ -35,6 +35,10 @@ pub struct Round {
     pub(crate) has_stored_entries_due: bool,
     /// Whether the overlay waits for a checkpoint.
     pub(crate) is_disk_behind: bool,
+    /// Size of the overlay from which entries wait in a backlog (see `apply`).
+    pub(crate) overlay_limit: usize,
+    /// Whether a replica has ended the round with a backlog.
+    pub(crate) has_backlog: bool,
 }
 
 impl Round {

@@ -1,6 +1,7 @@
 //! The steps of a round that pass inputs through the lane's [intake](super::intake).
 
 use annulus_core::lane::{DiskState, Refusal};
+use annulus_core::state::State;
 use annulus_core::time::Instant;
 use tokio::sync::oneshot;
 
@@ -42,9 +43,10 @@ impl Rounds {
         Ok(())
     }
 
-    /// Schedules another round if this one has made room for a waiting input.
+    /// Schedules another round if this one has made room for a waiting input, or for a committed entry.
     pub(super) fn wake_for_waiting(&self) {
-        if self.intake.has_waiting() && self.takes_inputs() && self.intake.can_release(&self.lane, self.disk_load()) {
+        let has_input = self.intake.has_waiting() && self.takes_inputs();
+        if has_input && self.intake.can_release(&self.lane, self.disk_load()) || self.lane.can_apply() {
             self.inbox.wake();
         }
     }

@@ -88,6 +88,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let mut lane = Lane::recover(setup.settings.clone(), state, replay, now)?;
     lane.limit_moves(setup.move_bytes_per_second);
     lane.limit_snapshot_chunks(setup.budgets.snapshot_chunks);
+    lane.limit_overlay(setup.overlay_max_bytes);
     lane.limit_history(setup.history_bytes);
     lane.schedule_checks(now, setup.check_interval);
     lane.set_wall_clock(Clock::wall_ms());

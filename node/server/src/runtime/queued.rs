@@ -11,6 +11,9 @@ use super::messages::LaneInput;
 use super::payload::{self, LARGE_BYTES};
 use crate::budgets::LaneBudgets;
 
+// The router repeats a request whose response is rejected, and it must never repeat a write.
+const _: () = assert!(keyspace::WRITE_RESPONSE_BYTES < LARGE_BYTES);
+
 /// The waiting inputs of a lane. Writes and appends have separate limits, so that neither kind can exclude the other.
 #[derive(Debug)]
 pub(super) struct Queued {

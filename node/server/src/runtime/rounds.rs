@@ -21,6 +21,7 @@ use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
 use annulus_core::partition::check::CHECK_LEVEL;
 use annulus_core::replica::Replica;
+use annulus_core::state::State;
 use annulus_core::time::Instant;
 use crossbeam_channel::{Receiver, Sender};
 use slab::Slab;

@@ -30,6 +30,8 @@ pub enum Case {
     /// A watch continued at another member.
     WatchMoved,
     WatchCompacted,
+    /// A round ended with committed entries that were not applied.
+    Backlog,
 }
 
 /// Number of occurrences of each case.

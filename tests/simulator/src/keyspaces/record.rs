@@ -10,9 +10,10 @@ use annulus_core::id::GroupId;
 use annulus_core::map::Map;
 use annulus_core::partition::keyspace::{Command, Failure, Name, Output, Request, Response};
 use annulus_core::partition::{self, Consistency, Entry, Rules};
+use annulus_core::replica::Replica;
 use bytes::Bytes;
 
-use super::coverage::Coverage;
+use super::coverage::{Case, Coverage};
 use super::truth::{Times, Truth};
 use super::violation::{Violation, require};
 
@@ -137,6 +138,13 @@ impl Record {
 
     pub(crate) fn check_idle(&self) -> Result<(), Violation> {
         self.partitions.values().try_for_each(|(_, truth)| truth.check_idle())
+    }
+
+    /// Counts the replicas that have ended a round with a backlog.
+    pub fn count_backlogs<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
+        for replica in replicas.filter(|replica| replica.has_backlog()) {
+            self.partitions.entry(replica.group()).and_modify(|(_, truth)| truth.coverage.add(Case::Backlog, true));
+        }
     }
 
     /// Returns the cases that the run has checked.

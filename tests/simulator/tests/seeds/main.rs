@@ -113,6 +113,7 @@ fn keyspaces_match_their_model() {
         Case::WatchParts,
         Case::WatchMoved,
         Case::WatchCompacted,
+        Case::Backlog,
     ]);
     let of_members = [Fault::Crash, Fault::Pause, Fault::ClockRate, Fault::Cut, Fault::OlderReleaseRejected];
     for fault in of_members.into_iter().chain([Fault::WriteLost, Fault::MoveFinished, Fault::ReplicaRepaired]) {

@@ -8,6 +8,8 @@ use crate::partition::keyspace::request::Scan;
 
 /// A response ends with the item that reaches this size.
 pub const PAGE_BYTES: usize = 512 * 1024;
+/// Limit on the items in the response to a write. It is small, because one round can apply thousands of writes.
+pub const WRITE_RESPONSE_BYTES: usize = 32 * 1024;
 /// Maximum number of keys that the comparisons of a transaction read, including deleted keys that are not compacted.
 pub const MAX_COMPARED_KEYS: usize = 131_072;
 

@@ -9,13 +9,11 @@ use crate::partition::keyspace::read::{Budget, LOOKUP_WORK, Records, Room};
 use crate::partition::keyspace::request::{ChangesQuery, Command, Read, Scan, Txn};
 use crate::partition::keyspace::response::{
     ActionResult, Applied, Changes, Failure, Header, Outcome, Output, PAGE_BYTES, Response, Status,
+    WRITE_RESPONSE_BYTES,
 };
 use crate::partition::keyspace::summary::Keyspace;
 use crate::partition::machine::{Error, Partition};
 use crate::state::State;
-
-/// Limit on the items in the response to a write. It is small, because one round can apply thousands of writes.
-const WRITE_RESPONSE_BYTES: u64 = 32 * 1024;
 
 impl Partition {
     /// Returns the keyspaces, ordered by name.
@@ -26,6 +24,11 @@ impl Partition {
     /// Returns the size of all keyspaces, with their histories.
     pub fn keyspace_bytes(&self) -> u64 {
         self.keyspaces.active().map(|keyspace| keyspace.bytes + keyspace.history_bytes).sum()
+    }
+
+    /// Whether any keyspace has records, also one that is being loaded or removed.
+    pub fn has_keyspaces(&self) -> bool {
+        self.keyspaces.all().next().is_some()
     }
 
     /// Whether any keyspace has a lease.
@@ -104,7 +107,7 @@ impl Partition {
         let Applied { response: Response { header, result: Ok(Output::Txn(outcome)) }, scans } = applied else {
             return Ok(());
         };
-        let room = Room { bytes: WRITE_RESPONSE_BYTES, takes_any: false };
+        let room = Room { bytes: WRITE_RESPONSE_BYTES as u64, takes_any: false };
         read_pages(Records { state, table: self.table, id: header.id }, scans.drain(..), &mut outcome.results, room)
     }
 

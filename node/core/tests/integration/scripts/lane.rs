@@ -18,6 +18,7 @@
 //! changes N P PREFIX AFTER [left=N] [waiter=M] [bytes=B] [within=D]      the history of a replica of pP; `*` is every name
 //! current N P PREFIX [after=KEY] [since=INDEX] [bytes=B]       a page of the current keys and locks
 //! history-bytes N BYTES              limits the histories of a member
+//! overlay-bytes N BYTES              limits the overlay of a member; only `checkpoint` empties it
 //! moment N P …      restore N P …     to the replica of pP: see `backups`      await-restore N yes|no
 //! attempt begin ID [max=N]      attempt step      attempt finish      the coordinator of a moment: one phase, or the rest
 //! check N P [start]      count N      inspect N      damage N P      alter N P KEY VALUE      see `checks`
@@ -239,6 +240,10 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
         "history-bytes" => {
             let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
             lane.limit_history(arguments.number("a number of bytes")?);
+        }
+        "overlay-bytes" => {
+            let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
+            lane.limit_overlay(arguments.number("a number of bytes")?);
         }
         "unreachable" => {
             let other = arguments.member()?;

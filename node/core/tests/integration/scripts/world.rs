@@ -134,7 +134,11 @@ impl World {
         let mut output = lane.take_output(*now).expect("the lane does not fail");
         output.sends.extend(lane.send_snapshots(*now).expect("the state can be read"));
         lane.check().expect("the state can be read");
+        let can_apply = lane.can_apply();
         self.dispatch(number, output);
+        if can_apply {
+            self.end_round(number);
+        }
     }
 
     fn dispatch(&mut self, number: u64, output: Output) {
@@ -376,7 +380,7 @@ impl World {
         let Some(Member { lane: Some(lane), disk, .. }) = self.members.get_mut(&number) else { return };
         let base = lane.begin_checkpoint();
         let lines: Vec<_> = base.iter().map(|write| format!("{number} base {}", trace::write(write))).collect();
-        disk.begin_checkpoint(base, lane.state().clone());
+        disk.begin_checkpoint(base, lane.state_mut().freeze());
         for line in lines {
             self.log(true, || line);
         }
