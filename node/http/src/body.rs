@@ -13,7 +13,7 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::patience::Patience;
-use crate::unread_parts::{PART_BYTES, UnreadParts};
+use crate::unread_parts::{PART_BYTES, Turn, UnreadParts};
 
 /// The body of a response.
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub struct Body {
     inner: Inner,
     /// Counts the parts, for HTTP/2.
     unread: Option<Arc<UnreadParts>>,
+    /// The last part of a complete body takes it.
+    turn: Option<Turn>,
     trailers: Option<Trailers>,
 }
 
@@ -90,12 +92,13 @@ impl Body {
         }
     }
 
-    /// The same body, whose parts count as unread until they are sent.
-    pub(crate) fn counted(self, unread: Arc<UnreadParts>) -> Self {
+    /// The same body, whose parts count as unread until they are sent. A sink needs no turn, because it has one part at a time.
+    pub(crate) fn counted(self, unread: Arc<UnreadParts>, mut turn: Option<Turn>) -> Self {
         if let Inner::Sink(_, patience) = &self.inner {
             unread.set_patience(patience.clone());
+            turn = None;
         }
-        Self { unread: Some(unread), ..self }
+        Self { unread: Some(unread), turn, ..self }
     }
 }
 
@@ -119,7 +122,7 @@ impl HttpBody for Body {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Self { inner, unread, .. } = &mut *self;
+        let Self { inner, unread, turn, .. } = &mut *self;
         let part = match inner {
             Inner::Whole(bytes) if bytes.is_empty() => None,
             Inner::Whole(bytes) if unread.is_some() => Some(Ok(bytes.split_to(bytes.len().min(PART_BYTES)))),
@@ -128,8 +131,9 @@ impl HttpBody for Body {
             Inner::Sink(parts, _) => ready!(parts.poll_recv(cx)).map(Ok),
         };
         let Some(part) = part else { return self.poll_trailers(cx) };
+        let turn = turn.take_if(|_| matches!(inner, Inner::Whole(rest) if rest.is_empty()));
         let count = |part| match unread {
-            Some(unread) => unread.add(part, matches!(inner, Inner::Sink(..))),
+            Some(unread) => unread.add(part, matches!(inner, Inner::Sink(..)), turn),
             None => part,
         };
         Poll::Ready(Some(part.map(count).map(Frame::data)))

@@ -30,7 +30,7 @@ use crate::framing::{Fault, Framing};
 use crate::handover::Handover;
 use crate::quota::Reservation;
 use crate::response::Response;
-use crate::unread_parts::UnreadParts;
+use crate::unread_parts::{Turn, UnreadParts};
 
 /// The transport of a connection.
 pub enum Stream {
@@ -175,10 +175,15 @@ impl Connection {
         state.active_at = Instant::now();
     }
 
+    /// Waits for a turn. HTTP/1 needs none, because it has one request at a time.
+    pub(crate) async fn turn(&self) -> Option<Turn> {
+        Some(self.unread.as_ref()?.turn().await)
+    }
+
     /// Makes the response's body count as unread until the client has read it.
-    pub(crate) fn count_unread(&self, response: Response) -> Response {
+    pub(crate) fn count_unread(&self, response: Response, turn: Option<Turn>) -> Response {
         match &self.unread {
-            Some(unread) => response.map(|body| body.counted(Arc::clone(unread))),
+            Some(unread) => response.map(|body| body.counted(Arc::clone(unread), turn)),
             None => response,
         }
     }

@@ -1,5 +1,7 @@
 //! One request and its response.
 
+use std::sync::OnceLock;
+
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use http::{Method, Request, Version};
 use hyper::body::{Body as _, Incoming};
@@ -9,6 +11,7 @@ use crate::framing::{Fault, MAX_HEAD_BYTES};
 use crate::handover::Handover;
 use crate::problem::Problem;
 use crate::response::Response;
+use crate::unread_parts::Turn;
 
 /// A request that a handler has received. Dropped without a response, it counts as abandoned by its client.
 #[derive(Debug)]
@@ -18,6 +21,7 @@ pub struct Exchange<'a> {
     is_head: bool,
     version: Version,
     has_body: bool,
+    turn: OnceLock<Turn>,
 }
 
 impl<'a> Exchange<'a> {
@@ -29,12 +33,23 @@ impl<'a> Exchange<'a> {
             is_head: request.method() == Method::HEAD,
             version: request.version(),
             has_body: !request.body().is_end_stream(),
+            turn: OnceLock::new(),
         }
     }
 
     /// The framing error of the request's head. The request must be rejected if there is one.
     pub fn fault(&self) -> Option<Fault> {
         self.fault
+    }
+
+    /// Waits while the connection has many responses that are being prepared, or that its client has not read. A request that
+    /// returns stored data calls this once.
+    ///
+    /// Read the request's body first. The unread bodies of waiting requests could use up the connection's flow-control window.
+    pub async fn take_turn(&self) {
+        if let Some(turn) = self.connection.turn().await {
+            self.turn.get_or_init(|| turn);
+        }
     }
 
     /// Lets a client that is still sending the body read its response, if the connection closes.
@@ -45,7 +60,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// The response to send. `is_last` announces that the connection ends after it, because the server is shutting down.
-    pub fn finish(self, result: Result<Response, Problem>, is_last: bool) -> Response {
+    pub fn finish(mut self, result: Result<Response, Problem>, is_last: bool) -> Response {
         let mut closes = is_last;
         let mut response = result.unwrap_or_else(|problem| {
             // If the client is still sending the body, the connection cannot be used again.
@@ -68,7 +83,7 @@ impl<'a> Exchange<'a> {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
         }
-        self.connection.count_unread(response)
+        self.connection.count_unread(response, self.turn.take())
     }
 }
 

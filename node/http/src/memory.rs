@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::problem::{Kind, Problem};
 use crate::quota::{Quota, Reservation};
 
-/// Responses up to this size are sent without a reservation: the number of connections limits their memory.
+/// Responses up to this size are sent without a reservation: the connections and their turns limit their memory.
 const UNCOUNTED_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// Memory for the bodies of requests and responses.

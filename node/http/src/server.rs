@@ -34,6 +34,7 @@ use crate::response::Response;
 /// Open requests of one HTTP/2 connection.
 const DEFAULT_STREAMS: u32 = 256;
 /// The same on a port with gRPC. A gRPC client opens no second connection, and some need a stream for each watch.
+/// [`Exchange::take_turn`](crate::Exchange::take_turn) limits the responses of the other requests.
 pub const MAX_STREAMS: u32 = 2304;
 /// Interval of pings on a silent HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);

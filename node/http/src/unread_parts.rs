@@ -10,6 +10,8 @@
 //! A response whose server is still preparing the next part has no unread part, so it does not count. While only the events
 //! of watches are unread, their [`Patience`] decides.
 //!
+//! No memory budget counts a small response. Instead, its request needs one of the connection's turns, and the last part returns it.
+//!
 //! The time without progress is measured in steps. A pause of this process counts as one step, however long it is,
 //! because the client may have read during the pause.
 
@@ -18,6 +20,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::patience::Patience;
@@ -28,10 +31,17 @@ pub(crate) const PART_BYTES: usize = 16 * 1024;
 /// Number of steps of the timeout.
 const STEPS: u32 = 10;
 
+/// Number of turns of a connection.
+const TURNS: usize = 256;
+
+/// The right to have a response in memory.
+pub(crate) type Turn = OwnedSemaphorePermit;
+
 /// The unread parts of a connection.
 #[derive(Debug)]
 pub(crate) struct UnreadParts {
     state: Mutex<State>,
+    turns: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -53,12 +63,18 @@ struct Part {
     bytes: Bytes,
     is_event: bool,
     unread: Arc<UnreadParts>,
+    _turn: Option<Turn>,
 }
 
 impl UnreadParts {
     pub(crate) fn new() -> Arc<Self> {
         let state = State { count: 0, events: 0, patience: None, steps: 0, step_at: Instant::now(), connection: None };
-        Arc::new(Self { state: Mutex::new(state) })
+        Arc::new(Self { state: Mutex::new(state), turns: Arc::new(Semaphore::new(TURNS)) })
+    }
+
+    /// Waits for a turn. Requests get them in their order.
+    pub(crate) async fn turn(&self) -> Turn {
+        Arc::clone(&self.turns).acquire_owned().await.expect("the semaphore is never closed")
     }
 
     pub(crate) fn set_patience(&self, patience: Patience) {
@@ -74,8 +90,8 @@ impl UnreadParts {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes `bytes` count as unread until they are dropped.
-    pub(crate) fn add(self: &Arc<Self>, bytes: Bytes, is_event: bool) -> Bytes {
+    /// Makes `bytes` count as unread until they are dropped. They keep `turn` for that time.
+    pub(crate) fn add(self: &Arc<Self>, bytes: Bytes, is_event: bool, turn: Option<Turn>) -> Bytes {
         let mut state = self.state();
         state.count += 1;
         state.events += usize::from(is_event);
@@ -87,7 +103,7 @@ impl UnreadParts {
                 connection.wake();
             }
         }
-        Bytes::from_owner(Part { bytes, is_event, unread: Arc::clone(self) })
+        Bytes::from_owner(Part { bytes, is_event, unread: Arc::clone(self), _turn: turn })
     }
 
     /// End of the current step, in the past if the client has read nothing for the timeout. Call it again at that time. If there are no

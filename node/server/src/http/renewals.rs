@@ -16,7 +16,7 @@ use annulus_api::lock::{LockRenewals, LocksRenewed, NamedRenewal, RenewalResult}
 use annulus_api::{BoundedList, text};
 use annulus_core::partition::lock::{MAX_RENEWALS, MAX_RENEWALS_BODY_BYTES, Name};
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Exchange, Kind, Problem, Response};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
@@ -45,12 +45,13 @@ pub(super) async fn post<R: Router>(
     event: &Event<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    (body, exchange): (&mut Incoming, &Exchange<'_>),
 ) -> Result<Response, Problem> {
     let timeout = lock::timeout(edge, parts)?;
     headers.no_condition()?;
     // The reservation is held until the response, because the names stay in memory until then.
     let (body, _reservation) = edge.resources.read_body(body, MAX_RENEWALS_BODY_BYTES).await?;
+    exchange.take_turn().await;
     let renewals = read(&body)?;
     drop(body);
     let map = edge.map()?;

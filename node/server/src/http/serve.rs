@@ -114,7 +114,9 @@ impl<R: Router + 'static> Edge<R> {
         let origins = (route == Route::Watch).then_some(&self.resources.limits.watches.allowed_origins);
         let mut result = match Headers::read(&parts, exchange.fault()) {
             Ok(_) if let Some(response) = origins.and_then(|origins| cors::preflight(origins, &parts)) => Ok(response),
-            Ok(headers) => self.authorize_and_handle(gate, connection, route, &parts, &headers, &mut body).await,
+            Ok(headers) => {
+                self.authorize_and_handle(gate, connection, route, &parts, &headers, (&mut body, &exchange)).await
+            }
             Err(problem) => Err(problem),
         };
         if let Err(problem) = result {
@@ -142,7 +144,7 @@ impl<R: Router + 'static> Edge<R> {
         route: Route,
         parts: &Parts,
         headers: &Headers<'_>,
-        body: &mut Incoming,
+        (body, exchange): (&mut Incoming, &Exchange<'_>),
     ) -> Result<Response, Problem> {
         let (security, operation) = (&self.resources.security, route.operation(&parts.method));
         // Unknown paths and methods have no handler.
@@ -169,11 +171,14 @@ impl<R: Router + 'static> Edge<R> {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
         });
+        if method == Some("GET") && route != Route::Watch {
+            exchange.take_turn().await;
+        }
         let result = match self.check_request(&caller, route, parts, headers) {
             Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, (gate, connection), &caller, parts)).await,
             Ok(()) if route == Route::Key => kv::handle(self, &caller, parts, headers, body).await,
             // Boxed, because hyper moves this future for each request, and it is as large as its largest handler.
-            Ok(()) => Box::pin(self.handle(&caller, &event, route, parts, headers, body)).await,
+            Ok(()) => Box::pin(self.handle(&caller, &event, route, parts, headers, (body, exchange))).await,
             Err(problem) => Err(problem),
         };
         let result = result.inspect_err(audit_forbidden);
@@ -222,16 +227,16 @@ impl<R: Router + 'static> Edge<R> {
         route: Route,
         parts: &Parts,
         headers: &Headers<'_>,
-        body: &mut Incoming,
+        (body, exchange): (&mut Incoming, &Exchange<'_>),
     ) -> Result<Response, Problem> {
         match route {
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, caller, parts, headers).await,
             Route::List => scan::handle(self, caller, parts).await,
-            Route::Touch => touch::post(self, caller, parts, headers, body).await,
+            Route::Touch => touch::post(self, caller, parts, headers, (body, exchange)).await,
             Route::Lock | Route::LockRenew => lock::handle(self, caller, route, parts, headers, body).await,
             Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, caller, event, parts, headers, body).await,
-            Route::NewTxn => txn::post(self, caller, parts, headers, body).await,
+            Route::Renewals => renewals::post(self, caller, event, parts, headers, (body, exchange)).await,
+            Route::NewTxn => txn::post(self, caller, parts, headers, (body, exchange)).await,
             Route::Txn => txn_view::get(self, caller, parts).await,
             Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,
             Route::Moments

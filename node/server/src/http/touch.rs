@@ -16,7 +16,7 @@ use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Key, MAX_TOUCH_BODY_BYTES, MAX_TOUCHED, Outcome, Write};
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Exchange, Kind, Problem, Response};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
@@ -43,13 +43,14 @@ pub(super) async fn post<R: Router>(
     caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    (body, exchange): (&mut Incoming, &Exchange<'_>),
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
     headers.no_condition_for_several_keys()?;
     // Held until the response: the keys are kept until then.
     let (body, _reservation) = edge.resources.read_body(body, MAX_TOUCH_BODY_BYTES).await?;
+    exchange.take_turn().await;
     let touched = read(&body)?;
     drop(body);
     for (at, Touched { key, .. }) in touched.iter().enumerate() {

@@ -22,7 +22,7 @@ use annulus_core::partition::txn::{Action, Done, MAX_BODY_BYTES, MAX_BYTES, MAX_
 use annulus_core::partition::{Fence, Item, Key};
 use annulus_core::txn::{Answer, Failure, Seen, Snapshot, Transaction};
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Exchange, Kind, Problem, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use hyper::body::Incoming;
@@ -43,7 +43,7 @@ pub(super) async fn post<R: Router + 'static>(
     caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    (body, exchange): (&mut Incoming, &Exchange<'_>),
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
@@ -52,6 +52,7 @@ pub(super) async fn post<R: Router + 'static>(
     let map = edge.map()?;
     // The reservation is held until the response, because keys and values stay in memory until then.
     let (body, mut reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
+    exchange.take_turn().await;
     let deadline = Instant::now() + timeout;
     let (mut transaction, indexes) = txn_body::read(&body, edge.resources.limits.max_value_bytes)?;
     drop(body);

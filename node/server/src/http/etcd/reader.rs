@@ -19,7 +19,7 @@ use super::errors;
 use super::quotas::Share;
 use crate::router::Router;
 
-/// A response that needs at most this memory is not counted: the number of requests limits their total.
+/// A response that needs at most this memory is not counted: the turns of its connection limit their total.
 const UNCOUNTED_BYTES: usize = 96 * 1024;
 /// Memory of a response that reads further pages. Only sorting and values above the size of a page need more.
 const PAGING_BYTES: usize = 6 * PAGE_BYTES;

@@ -20,7 +20,7 @@ pub(super) struct Requests {
     format: Format,
     /// `None` after its end.
     body: Option<Incoming>,
-    /// The body of a JSON call that has one request.
+    /// The message of a call that has one, after it has arrived.
     whole: Option<Bytes>,
     splitter: Splitter,
     /// Covers the splitter and the last message.
@@ -70,16 +70,21 @@ impl Requests {
 
     /// Returns the message of a call that has exactly one.
     pub(super) async fn only<M: Message>(&mut self) -> Result<M, Status> {
-        let mut message = self.whole.take();
+        self.receive_only().await?;
+        M::read(self.format, self.whole.take().ok_or_else(incomplete)?)
+    }
+
+    /// Reads the whole body of a call that has exactly one message.
+    pub(super) async fn receive_only(&mut self) -> Result<(), Status> {
         loop {
-            if message.is_none() {
-                message = self.splitter.pop()?;
+            if self.whole.is_none() {
+                self.whole = self.splitter.pop()?;
             }
-            if message.is_some() && self.splitter.buffered() > 0 {
+            if self.whole.is_some() && self.splitter.buffered() > 0 {
                 return Err(Status::invalid("this call accepts only one request"));
             }
             if !self.is_open() {
-                return M::read(self.format, message.ok_or_else(incomplete)?);
+                return Ok(());
             }
             self.receive(true).await?;
         }

@@ -45,7 +45,7 @@ pub(crate) async fn respond<R: Router>(
     let (parts, body) = request.into_parts();
     let credentials = Credentials::new(Rc::clone(gate), connection.source(), method, &parts.headers);
     let mut received = Received { edge, method, format, parts, body: Some(body) };
-    let result = received.handle(credentials, exchange.fault()).await;
+    let result = received.handle(credentials, &exchange).await;
     let is_http1_watch = matches!(method, Method::Watch | Method::Observe) && received.parts.version < Version::HTTP_2;
     if is_http1_watch
         && result.is_ok()
@@ -71,11 +71,11 @@ pub(crate) async fn respond<R: Router>(
 }
 
 impl<R: Router> Received<'_, R> {
-    async fn handle(&mut self, credentials: Credentials, fault: Option<Fault>) -> Result<Response, Status> {
+    async fn handle(&mut self, credentials: Credentials, exchange: &Exchange<'_>) -> Result<Response, Status> {
         let Self { edge, method, format, .. } = *self;
         let convert = |problem| errors::of_problem(&edge.resources, &problem);
         self.check_protocol()?;
-        check_headers(&self.parts, fault).map_err(convert)?;
+        check_headers(&self.parts, exchange.fault()).map_err(convert)?;
         if !matches!(method, Method::Health | Method::Version) {
             edge.wait_for_policy().await.map_err(convert)?;
         }
@@ -88,6 +88,11 @@ impl<R: Router> Received<'_, R> {
         let call = Call::start(edge, credentials, format, &self.parts.headers).await?;
         let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
         let mut requests = self.requests(limit).await?;
+        // The long calls have small responses, and a limit of their own.
+        if !method.is_stream() && !matches!(method, Method::Lock | Method::Campaign) {
+            requests.receive_only().await?;
+            exchange.take_turn().await;
+        }
         match method {
             Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
                 kv::handle(&call, method, &mut requests).await

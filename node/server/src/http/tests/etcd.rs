@@ -5,11 +5,12 @@ use annulus_etcd::Format;
 use annulus_etcd::messages::{Lease, PutRequest};
 use annulus_http::Body;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::*;
@@ -20,9 +21,15 @@ struct Grpc(SendRequest<Body>);
 
 impl Grpc {
     async fn connect(server: &Server) -> Self {
+        Self::with_window(server, None).await
+    }
+
+    /// The server may send `window` bytes of each response before the test reads it.
+    async fn with_window(server: &Server, window: Option<u32>) -> Self {
         server.fake.set_level(KEYSPACE_LEVEL);
         let stream = TokioIo::new(TcpStream::connect(server.address).await.unwrap());
-        let (sender, connection) = handshake(TokioExecutor::new(), stream).await.unwrap();
+        let mut builder = Builder::new(TokioExecutor::new());
+        let (sender, connection) = builder.initial_stream_window_size(window).handshake(stream).await.unwrap();
         spawn_local(connection);
         Self(sender)
     }
@@ -163,5 +170,55 @@ fn a_call_that_requires_a_leader_fails_without_one() {
         *server.fake.map.borrow_mut() = Some(Arc::new(Map { level: KEYSPACE_LEVEL, assignments, ..map() }));
         assert_eq!(grpc.call("KV/Put", &[("hasleader", "true")], put()).await, "14 etcdserver: no leader");
         assert!(server.fake.submitted.borrow().is_empty());
+    });
+}
+
+#[test]
+fn requests_wait_while_their_connection_has_many_unread_responses() {
+    client_port(|server| async move {
+        let grpc = Grpc::with_window(&server, Some(4)).await;
+        server.fake.put("a", "a longer value");
+        let get = || grpc.0.clone().send_request(Request::get("http://test/v1/kv/a").body(Body::empty()).unwrap());
+        let mut unread = join_all((0..256).map(|_| get())).await;
+        server.fake.script(reply(Output::Txn(keyspace::Outcome::default())));
+        let mut waiting = FuturesUnordered::from_iter([grpc.call("KV/Put", &[], put())]);
+        // A stream needs no turn. When its deadline has passed, the server has also received the put.
+        let idle = Body::stream(stream::pending());
+        tokio::select! {
+            biased;
+            status = waiting.next() => panic!("the put has not waited: {status:?}"),
+            status = grpc.call(KEEP_ALIVE, &[("grpc-timeout", "200m")], idle) => assert!(status.starts_with("4 ")),
+        }
+        assert_eq!(server.fake.submitted.borrow().len(), 256);
+        assert_eq!(unread.pop().unwrap().unwrap().collect().await.unwrap().to_bytes(), "a longer value");
+        assert_eq!(waiting.next().await.unwrap(), "0 ");
+    });
+}
+
+#[test]
+fn waiting_requests_do_not_block_the_bodies_of_others() {
+    client_port(|server| async move {
+        let grpc = Grpc::connect(&server).await;
+        let body = Format::Grpc.single(&PutRequest {
+            key: "a".into(),
+            value: vec![0; 20_000].into(),
+            ..PutRequest::default()
+        });
+        (0..600).for_each(|_| server.fake.script(reply(Output::Txn(keyspace::Outcome::default()))));
+        assert_eq!(join_all((0..600).map(|_| grpc.call("KV/Put", &[], body.clone()))).await, ["0 "; 600]);
+    });
+}
+
+#[test]
+fn the_health_service_of_grpc_reports_readiness() {
+    client_port(|server| async move {
+        let mut grpc = Grpc::connect(&server).await;
+        for status in [1, 2] {
+            let request =
+                Request::post("http://test/grpc.health.v1.Health/Check").header("content-type", "application/grpc");
+            let response = grpc.0.send_request(request.body(Bytes::from(vec![0; 5]).into()).unwrap()).await.unwrap();
+            assert_eq!(response.collect().await.unwrap().to_bytes(), [0, 0, 0, 0, 2, 8, status][..]);
+            server.fake.not_ready.borrow_mut().push("starting".to_owned());
+        }
     });
 }
