@@ -162,12 +162,15 @@ async fn a_killed_restore_of_keyspaces_is_resumed_or_cancelled() {
 async fn incomplete_copies_of_a_keyspace_are_rejected() {
     let (storage, dev) = (Storage::start(), store(1, 1).await);
     let (etcd, admin) = connect(&dev).await;
-    let moment = admin.create_moment(Duration::from_secs(60)).await.unwrap().id;
-    let as_older_release =
-        admin.records(RecordsRequest { moment, since: None, partition: 0, from: String::new() }).await;
-    assert!(matches!(as_older_release, Err(Error::Conflict(problem)) if problem.detail.contains("would omit")));
-
+    let as_older_release = async || {
+        let moment = admin.create_moment(Duration::from_secs(60)).await.unwrap().id;
+        admin.records(RecordsRequest { moment, since: None, partition: 0, from: String::new() }).await
+    };
+    assert_eq!(etcd.get("a").await, None);
+    assert!(as_older_release().await.is_ok(), "a read adds nothing that a backup could omit");
     put(&etcd, "a", "old", 0).await;
+    assert!(matches!(as_older_release().await, Err(Error::Conflict(problem)) if problem.detail.contains("would omit")));
+
     storage.check(Some(&dev), "create backups", 0, "1 key");
     put(&etcd, "a", "new", 0).await;
     let packs = files(storage.folder.path()).into_iter().filter(|path| path.extension().is_some_and(|it| it == "pack"));

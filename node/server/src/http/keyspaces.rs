@@ -89,7 +89,8 @@ pub(super) async fn handle<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut 
     Ok(respond(&to_body(&status?, partition)))
 }
 
-fn is_open<R>(edge: &Edge<R>) -> bool {
+/// Whether the store serves `default` to clients without a rule.
+pub(super) fn is_open<R>(edge: &Edge<R>) -> bool {
     edge.resources.security.in_effect().clients == Clients::Open
 }
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 use annulus_api::header;
 use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::MAX_KEY_BYTES;
 use annulus_core::partition::check::CHECK_LEVEL;
-use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
+use annulus_core::partition::keyspace::{self, KEYSPACE_LEVEL, Name, Settings};
 use annulus_core::partition::moment::{self, Read, RecordsQuery, Request};
+use annulus_core::partition::restore::VERSION_GAP;
+use annulus_core::partition::{Consistency, MAX_KEY_BYTES};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::{self, Record};
@@ -24,7 +25,7 @@ use super::shared::problem_of;
 use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
 use crate::http::moment_reads::parse_id;
-use crate::http::query;
+use crate::http::{keyspaces, query};
 use crate::router::Router;
 
 /// Maximum size of the start of a page of keyspaces, which has a key in base64.
@@ -90,12 +91,34 @@ pub(super) async fn check_no_keyspaces<R: Router>(
     let reply =
         edge.router.submit(partition.group(), Operation::Moment(Request::Read(Read::List)), time_left(deadline)).await;
     let Reply::Moment(moment::Response::Moments { moments, .. }) = &reply else { return Err(problem_of(&reply)) };
-    if moments.iter().any(|moment| moment.id == id && moment.keyspaces > 0) {
+    if let Some(moment) = moments.iter().find(|moment| moment.id == id && moment.keyspaces > 0)
+        && !has_only_unused_default(edge, partition, moment, deadline).await?
+    {
         let detail =
             "the store has keyspaces, and this backup would omit them; run `annulus backup` of the members' release";
         return Err(Problem::new(Kind::UpdateUnfinished, detail).with("format_level", KEYSPACE_LEVEL));
     }
     Ok(())
+}
+
+/// Whether the only keyspace of a moment is `default`, which a read has created. An open store creates the same one after a restore.
+async fn has_only_unused_default<R: Router>(
+    edge: &Edge<R>,
+    partition: PartitionId,
+    moment: &moment::Moment,
+    deadline: Instant,
+) -> Result<bool, Problem> {
+    if moment.keyspaces > 1 || !keyspaces::is_open(edge) {
+        return Ok(false);
+    }
+    let request = keyspace::Request::Read(Name::DEFAULT, keyspace::Read::Status, Consistency::Linearizable);
+    let reply = edge.router.submit(partition.group(), Operation::Keyspace(request), time_left(deadline)).await;
+    let Reply::Keyspace(keyspace::Response { header, result }) = &reply else { return Err(problem_of(&reply)) };
+    let Ok(keyspace::Output::Status(status)) = result else { return Ok(false) };
+    // After a restore or a recovery, the first revision of a keyspace is its id.
+    let first_revision = if header.id >= VERSION_GAP { header.id } else { 1 };
+    let is_unused = (status.revision, status.bytes, status.settings) == (first_revision, 0, Settings::default());
+    Ok(is_unused && header.id < moment.version)
 }
 
 /// Returns the number and the hash that the records of a partition must have in a moment, if they are known.
