@@ -19,7 +19,7 @@ use crate::status::{Code, Status};
 const KEPT_BYTES: usize = 1 << 20;
 /// Memory for the items that one pass selects.
 const SORTED_BYTES: usize = 2 << 20;
-/// Limit on the items of a sorted result. The time grows with the square of their size.
+/// Limit on the items of all sorted results of a response. The time grows with the square of their size.
 const MAX_SORTED_BYTES: usize = 64 * SORTED_BYTES;
 /// Number of times that a page is in memory: as a reply, encoded, and while the previous part is unsent.
 pub(crate) const COPIES: usize = 3;
@@ -140,23 +140,25 @@ impl Listing {
         true
     }
 
-    /// Finds the counts and the size. `kept` is the memory of the items that the response keeps.
+    /// Finds the counts and the size. `kept` is the memory of the items that the response keeps, and `sorted_bytes` the size
+    /// of those that it sorts.
     pub(crate) async fn measure(
         &mut self,
         source: &mut impl Source,
         first: Option<Page>,
         kept: &mut usize,
+        sorted_bytes: &mut u64,
     ) -> Result<(), Status> {
         let (mut pages, limit) = (self.pages(first), self.query.limit);
         if let Some(order) = self.query.order {
             let mut items = pages.select(source, (order, None, limit), *kept).await?;
-            let (mut left, mut sorted_bytes) = (pages.matched.min(limit), 0);
+            let mut left = pages.matched.min(limit);
             // The first pass has seen all items. With a limit, their mean size is an estimate.
-            check_sorted(pages.bytes / pages.matched.max(1) * left)?;
+            check_sorted(*sorted_bytes + pages.bytes / pages.matched.max(1) * left)?;
             loop {
                 left = left.saturating_sub(items.len() as u64);
-                sorted_bytes += items.iter().map(weight).sum::<usize>();
-                check_sorted(sorted_bytes as u64 + left * size_of::<Item>() as u64)?;
+                *sorted_bytes += items.iter().map(weight).sum::<usize>() as u64;
+                check_sorted(*sorted_bytes + left * size_of::<Item>() as u64)?;
                 let last = items.last().filter(|_| left > 0).cloned();
                 self.add(items, kept);
                 let Some(last) = last else { break };
@@ -270,6 +272,6 @@ fn check_sorted(bytes: u64) -> Result<(), Status> {
     }
     let limit = MAX_SORTED_BYTES >> 20;
     let text =
-        format!("the result needs more than {limit} MiB to sort; set a limit, or use the ascending order of keys");
+        format!("the request needs more than {limit} MiB to sort; set a limit, or use the ascending order of keys");
     Err(Status::new(Code::ResourceExhausted, text))
 }

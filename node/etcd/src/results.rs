@@ -96,9 +96,10 @@ impl Results {
 
     /// Finds the counts and the sizes. Returns the size of all items as protobuf.
     pub async fn measure(&mut self, source: &mut impl Source) -> Result<usize, Status> {
+        let mut sorted_bytes = 0;
         for (index, first) in &mut self.incomplete {
             let Step::Keys { listing, .. } = &mut self.steps[*index] else { continue };
-            listing.measure(source, first.take(), &mut self.kept).await?;
+            listing.measure(source, first.take(), &mut self.kept, &mut sorted_bytes).await?;
         }
         Ok(self.steps.iter().map(|step| if let Step::Keys { listing, .. } = step { listing.bytes } else { 0 }).sum())
     }

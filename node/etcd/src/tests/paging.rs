@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 
 use annulus_core::id::GroupId;
-use annulus_core::partition::keyspace::{Command, Name, Output, Read, Settings};
+use annulus_core::partition::keyspace::{Command, Failure, Name, Output, Read, Settings};
 use annulus_core::partition::{self, Applied, Entry, Partition, Rules};
 use annulus_core::state::{MemoryState, TableId};
 use futures_util::FutureExt;
 
 use super::*;
 use crate::json::Json;
-use crate::messages::{RangeResponse, TxnResponse};
+use crate::messages::{Compare, RangeResponse, TxnResponse};
 use crate::{Format, Plan, Results, Source, Status};
 
 struct Store {
@@ -18,10 +18,12 @@ struct Store {
     partition: Partition,
     index: u64,
     reserved: usize,
+    reads: usize,
 }
 
 impl Source for Store {
     async fn read(&mut self, read: Read) -> Result<Output, Status> {
+        self.reads += 1;
         Ok(self.partition.read_keyspace(&self.state, &Name::DEFAULT, &read, 0).unwrap().result?)
     }
 
@@ -40,7 +42,7 @@ impl Store {
     fn with(keys: usize, key_bytes: usize, value_bytes: usize) -> Self {
         let state = MemoryState::default();
         let partition = Partition::load(&state, TableId { group: GroupId(1), generation: 0 }).unwrap();
-        let mut store = Self { state, partition, index: 0, reserved: 0 };
+        let mut store = Self { state, partition, index: 0, reserved: 0, reads: 0 };
         store.write(Command::Create(Settings::default()));
         let padded = |number: usize, bytes| format!("{number:05}{}", "x".repeat(bytes));
         for number in 0..keys {
@@ -62,12 +64,15 @@ impl Store {
         applied.response.result.unwrap()
     }
 
-    fn measure(&mut self, Plan { txn, shape, .. }: Plan) -> Results {
+    fn try_measure(&mut self, Plan { txn, shape, .. }: Plan) -> Result<Results, Status> {
         let output = if txn.writes() { self.write(Command::Txn(txn)) } else { run(self.read(Read::Txn(txn))) };
         let Output::Txn(outcome) = output else { panic!("{output:?}") };
         let mut results = Results::new(shape, outcome).unwrap();
-        run(results.measure(self));
-        results
+        results.measure(self).now_or_never().unwrap().map(|_| results)
+    }
+
+    fn measure(&mut self, plan: Plan) -> Results {
+        self.try_measure(plan).unwrap()
     }
 
     fn stream<M: prost::Message + Json>(&mut self, results: Results, format: Format) -> M {
@@ -142,4 +147,35 @@ fn a_transaction_in_parts_equals_the_whole_message() {
         let (results, mut store) = measured();
         assert!(store.stream::<TxnResponse>(results, format) == whole, "{format:?}");
     }
+}
+
+#[test]
+fn a_sort_above_the_limit_fails_after_one_pass() {
+    let mut store = Store::with(140, 0, 1 << 20);
+    let by_value = |limit| Plan::range(RangeRequest { sort_target: 4, sort_order: 1, limit, ..all() }).unwrap();
+    assert!(store.try_measure(by_value(0)).unwrap_err().message.contains("128 MiB to sort"));
+    assert_eq!(store.reads, 140);
+    assert!(store.try_measure(by_value(2)).is_ok());
+}
+
+#[test]
+fn the_sorts_of_a_transaction_share_the_limit() {
+    let mut store = Store::with(2, 0, 1 << 20);
+    let by_value = range(RangeRequest { sort_target: 4, sort_order: 1, ..all() });
+    let sorts = |count| Plan::txn(txn(vec![by_value.clone(); count])).unwrap();
+    assert!(store.try_measure(sorts(63)).is_ok());
+    assert!(store.try_measure(sorts(64)).unwrap_err().message.contains("128 MiB to sort"));
+}
+
+#[test]
+fn a_comparison_for_equality_reads_only_values_with_the_same_length() {
+    let mut store = Store::with(70, 0, 1 << 20);
+    let mut compare = |result| {
+        let (key, range_end, value) = ("\0".into(), "\0".into(), "short".into());
+        let compare = vec![Compare { target: 3, result, key, range_end, value, ..Compare::default() }];
+        let results = store.try_measure(Plan::txn(TxnRequest { compare, ..TxnRequest::default() }).unwrap());
+        results.map(|results| results.into_message(None).response_txn.unwrap().succeeded)
+    };
+    let (equal, less, not_equal) = (compare(0), compare(2), compare(3));
+    assert_eq!((equal, less, not_equal), (Ok(false), Err(Failure::ComparesTooMuch.into()), Ok(true)));
 }
