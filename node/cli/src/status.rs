@@ -3,13 +3,15 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use annulus_client::admin::Admin;
 use annulus_client::backup::{Restore, Stage};
+use annulus_client::keyspaces::List;
 use annulus_client::node::{Disk, Nodes};
 use annulus_client::{Client, MemberId, Ring, state_text};
 use annulus_command::exit::Failure;
 use annulus_command::integrity::{Findings, Platform, Presence};
 use annulus_command::output::{self, Format};
-use annulus_command::{plan, ring, troubleshooting};
+use annulus_command::{keyspaces, plan, ring, troubleshooting};
 use annulus_security::reports::Reports;
 use annulus_tls::unix_time;
 use serde_json::json;
@@ -29,8 +31,8 @@ const ELECTION_POLL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_POLL: Duration = Duration::from_millis(50);
 
-/// Time for the state of a restore. It needs a response from every partition.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for the state of a restore, and for the keyspaces. Both need a response from every partition.
+const PARTITIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Results of a member's health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,11 +60,16 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let findings = findings.recent(unix_time());
     replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
-    let restore = unfinished_restore(&client, &ring, &findings).await;
+    let (restore, keyspaces) = match admin(&client, &ring, &findings).await {
+        Some(admin) => tokio::join!(unfinished_restore(&admin), async { admin.keyspaces().await.ok() }),
+        None => (None, None),
+    };
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
-        Format::Json => write_json(&mut out, &ring, &health, &security, &findings, restore.as_ref())?,
-        Format::Text => write_text(&mut out, &ring, &health, &security, &findings)?,
+        Format::Json => {
+            write_json(&mut out, &ring, &health, &security, &findings, (restore.as_ref(), keyspaces.as_ref()))?
+        }
+        Format::Text => write_text(&mut out, &ring, &health, &security, &findings, keyspaces.as_ref())?,
     }
     out.flush()?;
     if let Some(restore) = &restore {
@@ -74,12 +81,17 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     }
 }
 
-/// Returns a restore that keeps the store closed. Without the right `admin`, or without all leaders, it is unknown.
-async fn unfinished_restore(client: &Client, ring: &Ring, findings: &Findings) -> Option<Restore> {
+/// Returns a client for requests to all partitions. They need the right `admin`, and all leaders.
+async fn admin(client: &Client, ring: &Ring, findings: &Findings) -> Option<Admin> {
     let has_admin_port =
         findings.0.iter().any(|report| matches!(report.presence, Presence::Ready | Presence::NotReady));
     let admin = client.admin().await.ok().filter(|_| has_admin_port && ring.leaderless() == 0)?;
-    let restore = admin.with_deadline(RESTORE_TIMEOUT).restore().await.ok()?;
+    Some(admin.with_deadline(PARTITIONS_TIMEOUT))
+}
+
+/// Returns a restore that keeps the store closed.
+async fn unfinished_restore(admin: &Admin) -> Option<Restore> {
+    let restore = admin.restore().await.ok()?;
     matches!(restore.stage, Stage::Loading | Stage::Cancelling).then_some(restore)
 }
 
@@ -187,6 +199,7 @@ fn write_text(
     health: &[Health],
     security: &Reports,
     findings: &Findings,
+    keyspaces: Option<&List>,
 ) -> io::Result<()> {
     let partitions = ring.partitions();
     let (leaderless, unknown) = (ring.leaderless(), ring.unknown_leaders());
@@ -224,6 +237,7 @@ fn write_text(
     let denied = is_denied.then(|| "Checks and damage are shown only with the right `admin`.".to_owned());
     let damage = findings.last_check().into_iter().chain(denied).chain(findings.paragraphs(&Platform::Processes));
     let advice = damage.chain(last_copies).chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
+    let advice = advice.chain(keyspaces.and_then(keyspaces::quota_warning));
     for line in advice.chain(security.summary()).chain(security.warnings(0, unix_time())) {
         writeln!(out, "\n{line}")?;
     }
@@ -266,8 +280,9 @@ fn write_json(
     health: &[Health],
     security: &Reports,
     findings: &Findings,
-    restore: Option<&Restore>,
+    (restore, keyspaces): (Option<&Restore>, Option<&List>),
 ) -> io::Result<()> {
+    let full_keyspaces = keyspaces.map(|list| keyspaces::nearly_full(list).collect::<Vec<_>>());
     let restore = restore.map(|restore| {
         let time = annulus_backup::format_time(restore.time_ms);
         json!({"time": time, "bytes": restore.bytes, "cancelling": restore.stage == Stage::Cancelling})
@@ -285,6 +300,7 @@ fn write_json(
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
         "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(), "unfinished_restore": restore,
+        "nearly_full_keyspaces": full_keyspaces,
         "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
     writeln!(out, "{status}")
@@ -320,8 +336,8 @@ mod tests {
             let disk = Some(Disk { free_bytes, total_bytes });
             let health = [Health { alive: true, ready: true, disk }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), (None, None)).unwrap();
             let text = String::from_utf8(text).unwrap();
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
@@ -364,8 +380,8 @@ mod tests {
             let ring = ring(&leaders);
             let health = [Health { alive: true, ready: true, disk: None }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), (None, None)).unwrap();
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));

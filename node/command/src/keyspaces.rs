@@ -17,6 +17,8 @@ use crate::{input, troubleshooting};
 
 /// Maximum number of partitions in an error.
 const SHOWN_PARTITIONS: usize = 16;
+/// Use of a quota from which there is a warning.
+const FULL_PERCENT: u64 = 80;
 
 /// Arguments of `keyspaces`. `T` selects the store.
 #[derive(Debug, Args)]
@@ -116,7 +118,7 @@ impl<T: Args> Keyspaces<T> {
         };
         let keyspace = store.send(name.as_str(), action).await?;
         if matches!(action, Action::Change(_)) && keyspace.bytes > keyspace.quota_bytes {
-            eprintln!("annulus: `{name}` is larger than its quota, so it accepts no puts until keys are deleted");
+            eprintln!("annulus: `{name}` is larger than its quota, so it can't grow until keys are deleted");
         }
         Ok(match format {
             Format::Json => writeln!(io::stdout(), "{}", json!(keyspace)),
@@ -156,6 +158,27 @@ pub fn outcome_unknown(reason: &str) -> Failure {
     .see(troubleshooting::OUTCOME_UNKNOWN)
 }
 
+/// Returns the keyspaces that are full or nearly full.
+pub fn nearly_full(list: &List) -> impl Iterator<Item = &Keyspace> {
+    list.keyspaces.iter().filter(|keyspace| used_percent(keyspace) >= FULL_PERCENT)
+}
+
+/// Describes the keyspaces that are full or nearly full, with the remedy.
+pub fn quota_warning(list: &List) -> Option<String> {
+    let full: Vec<String> = nearly_full(list).map(|it| format!("{} {} %", it.name, used_percent(it))).collect();
+    (!full.is_empty()).then(|| {
+        format!(
+            "Keyspaces are full or nearly full: {}. A full keyspace rejects new keys. Delete keys, or raise the quota with \
+             `keyspaces change NAME --quota SIZE`.",
+            full.join(", ")
+        )
+    })
+}
+
+fn used_percent(keyspace: &Keyspace) -> u64 {
+    keyspace.bytes.saturating_mul(100).checked_div(keyspace.quota_bytes).unwrap_or(0)
+}
+
 fn confirm(Keyspace { name, keys, .. }: &Keyspace) -> Result<(), Failure> {
     let effect = format!("deletes the keyspace `{name}` with {}", output::keys(*keys));
     if !io::stdin().is_terminal() {
@@ -177,6 +200,9 @@ fn print_list(list: &List, format: Format) -> Result<(), Failure> {
         Format::Json => writeln!(io::stdout(), "{}", json!(list)),
         Format::Text => writeln!(io::stdout(), "{}", output::table(&head, &[1, 2, 3, 4, 5, 6, 7], &rows).join("\n")),
     };
+    if let Some(warning) = quota_warning(list) {
+        eprintln!("annulus: {warning}");
+    }
     // A closed output counts as success, so an incomplete list comes first.
     if list.unavailable.is_empty() {
         return Ok(written?);

@@ -27,7 +27,7 @@ const NOTICE_AFTER: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Editor {
     pub(crate) client: Client,
-    admin: Admin,
+    pub(crate) admin: Admin,
     /// Names and admin addresses.
     members: Vec<(String, String)>,
     /// Timeout of one change, and of the wait after it.

@@ -4,11 +4,20 @@ use std::fs;
 
 use annulus_access::Subject;
 use annulus_harness::{Credentials, Dev, Etcd, Http, until};
-use annulus_tls::{Connector, Options, Pem};
+use annulus_tls::issue::Validity;
+use annulus_tls::{Connector, Options, Pem, unix_time};
+use bytes::Bytes;
+use http::Request;
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::scene::{WAIT_LIMIT, assert_rejected, json_of};
 use crate::security::connection::Connection;
+use crate::security::secured::{Secured, owning};
 
 const DENIED: &str = "permission denied";
 const RULES: &str = "
@@ -39,7 +48,7 @@ pub(crate) async fn tenants() -> (Dev, [Etcd; 3]) {
     dev.until_ready().await;
     let admin = dev.shell();
     admin.write("rules.yaml", RULES);
-    admin.run("access apply -f rules.yaml", 0);
+    admin.check("access apply -f rules.yaml", 0, "rule `audit` does not exist; run `annulus keyspaces create shop`");
     let users = ["alice", "bob", "carol"].map(|user| client(&dev, admin.add_user(user).credentials));
     assert_rejected(users[0].put("owner", "alice").await, "keyspace");
     assert_eq!(json_of(&admin, "keyspaces")["keyspaces"], json!([]));
@@ -150,6 +159,7 @@ async fn rules_for_keyspaces_survive_a_client_that_does_not_know_them() {
     let (dev, [alice, bob, _]) = tenants().await;
     let admin = dev.shell();
     admin.check("access apply -f rules.yaml", 0, "shop unchanged");
+    assert_eq!(admin.run("access list", 0).1, "");
     admin.check("access list", 0, "read,write keyspace \"bank\"");
     assert_eq!(
         json_of(&admin, "access list")["shop"]["allow"][1],
@@ -175,4 +185,28 @@ async fn rules_for_keyspaces_survive_a_client_that_does_not_know_them() {
     })
     .await;
     assert_eq!(bob.put("a", "").await, Ok(3));
+}
+
+#[tokio::test]
+async fn a_grpc_connection_ends_shortly_before_its_certificate_expires() {
+    let secured = Secured::with_users(1, &[("alice", owning("a"))]).await;
+    for (seconds, ends) in [(3600, false), (25, true)] {
+        let tls = secured.connector(Some(&secured.ca.user("alice", Validity::starting(unix_time(), seconds)).unwrap()));
+        let socket = TcpStream::connect(&secured.store.spec(0).client_address).await.unwrap();
+        let io = TokioIo::new(tls.connect("127.0.0.1", socket).await.unwrap());
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
+        let connection = tokio::spawn(connection);
+        let mut check_health = async || {
+            let request =
+                Request::post("https://test/grpc.health.v1.Health/Check").header("content-type", "application/grpc");
+            sender.send_request(request.body(Full::<Bytes>::from(vec![0; 5])).unwrap()).await?.collect().await
+        };
+        assert_eq!(check_health().await.unwrap().trailers().unwrap()["grpc-status"], "0");
+        if ends {
+            timeout(WAIT_LIMIT, connection).await.expect("the member ends the connection").unwrap().unwrap();
+        }
+        for _ in 0..3 {
+            assert_eq!(check_health().await.is_err(), ends);
+        }
+    }
 }

@@ -40,6 +40,7 @@ async fn a_full_keyspace_accepts_puts_after_a_delete_or_a_higher_quota() {
     shell.run("keyspaces change default --quota 1MiB", 0);
     assert_eq!(etcd.put("a", &value).await, Ok(2));
     assert_rejected(etcd.put("b", &value).await, "database space exceeded");
+    assert_eq!(json_of(&shell, "status")["nearly_full_keyspaces"], json!([]));
     shell.run("put outside value", 0);
     etcd.call("kv/deleterange", json!({"key": Etcd::encode("a")})).await.unwrap();
     assert_eq!(etcd.put("b", &value).await, Ok(4));
@@ -52,6 +53,12 @@ async fn a_full_keyspace_accepts_puts_after_a_delete_or_a_higher_quota() {
     for field in ["bytes", "quota_bytes", "keys", "revision"] {
         until(field, WAIT_LIMIT, async || metric(&store, 0, field).await.filter(|found| listed[field] == *found)).await;
     }
+    for command in ["status", "keyspaces"] {
+        shell.check(command, 0, "full or nearly full: default 114 %");
+    }
+    assert_eq!(json_of(&shell, "status")["nearly_full_keyspaces"], json!([listed]));
+    assert_eq!(etcd.put("c", &value[1..]).await, Ok(6));
+    assert_rejected(etcd.put("c", &value).await, "database space exceeded");
     shell.run("keyspaces delete default --yes", 0);
     assert_eq!(etcd.get("c").await, None);
     shell.check("get outside", 0, "value");

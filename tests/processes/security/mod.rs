@@ -5,6 +5,6 @@ mod credentials;
 mod isolation;
 mod replication;
 mod routes;
-mod secured;
+pub(crate) mod secured;
 mod transitions;
 mod watches;

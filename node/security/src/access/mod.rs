@@ -3,7 +3,9 @@
 pub mod documents;
 pub mod tokens;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::time::Duration;
 
 use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Subject};
 use annulus_command::exit::Failure;
@@ -14,10 +16,12 @@ use serde_json::{Value, json};
 
 use crate::args::{Access, Apply, Check, DeleteRules, Show};
 use crate::policy::Editor;
-use crate::rules;
+use crate::rules::{self, Rules};
 
 /// Documents are longer than their rules in a policy.
 const MAX_FILE_BYTES: u64 = 4 * MAX_POLICY_BYTES as u64;
+/// Time for the list of keyspaces, which only a warning needs.
+const KEYSPACES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a subcommand of `access`.
 pub async fn run(command: Access) -> Result<(), Failure> {
@@ -39,6 +43,7 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
     let editor = Editor::connect(connect).await?;
     let before = rules::of(&editor.read().await?);
     warn_if_open(&editor.change(|full| rules::edit(full, |all| all.extend(rules.clone()))).await?.policy);
+    warn_of_missing_keyspaces(&editor, &rules).await;
     for (name, rule) in &rules {
         let grants = rule.grants.iter().flat_map(|rule| &rule.allow);
         let prefixes = grants.flat_map(|grant| grant.keys.iter().chain(&grant.locks));
@@ -54,9 +59,11 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
 }
 
 async fn list(arguments: &Show) -> Result<(), Failure> {
-    let full = Editor::connect(&arguments.connect).await?.read().await?;
+    let editor = Editor::connect(&arguments.connect).await?;
+    let full = editor.read().await?;
     warn_if_open(&full.policy);
     let (rules, mut rows) = (rules::of(&full), Vec::new());
+    warn_of_missing_keyspaces(&editor, &rules).await;
     for (name, parts) in &rules {
         let mut add_row = |subjects: &[Subject], allow| {
             let subjects: Vec<String> = subjects.iter().map(|subject| visible(&subject.to_string())).collect();
@@ -145,6 +152,22 @@ fn warn_if_open(policy: &Policy) {
         eprintln!(
             "annulus: the store is open, so rules on keys and locks are not enforced; see `annulus security set --help`"
         );
+    }
+}
+
+/// Warns about each rule whose keyspace does not exist. Without a complete list of the keyspaces, it prints nothing.
+async fn warn_of_missing_keyspaces(editor: &Editor, rules: &Rules) {
+    let named: Vec<_> =
+        rules.iter().filter_map(|(name, parts)| Some((name, &parts.keyspace.as_ref()?.keyspace))).collect();
+    if named.is_empty() {
+        return;
+    }
+    let list = editor.admin.clone().with_deadline(KEYSPACES_TIMEOUT).keyspaces().await;
+    let Some(list) = list.ok().filter(|list| list.unavailable.is_empty()) else { return };
+    let existing: BTreeSet<&String> = list.keyspaces.iter().map(|keyspace| &keyspace.name).collect();
+    for (name, keyspace) in named.into_iter().filter(|(_, keyspace)| !existing.contains(keyspace)) {
+        let name = visible(name);
+        eprintln!("annulus: the keyspace of rule `{name}` does not exist; run `annulus keyspaces create {keyspace}`");
     }
 }
 
