@@ -42,7 +42,7 @@ type call struct {
 }
 
 // tool builds a program in the version of go.mod, and returns its path in Go's cache.
-func tool(t *testing.T, name string) string {
+func tool(t testing.TB, name string) string {
 	command := exec.Command("go", "tool", "-n", name)
 	command.Stderr = os.Stderr
 	path, err := command.Output()

@@ -44,7 +44,7 @@ func StartEtcd(program string) (*Store, error) {
 }
 
 // ForTest starts the tested store, and stops it after the test.
-func ForTest(t *testing.T, settings ...string) *Store {
+func ForTest(t testing.TB, settings ...string) *Store {
 	store, err := StartTested(settings...)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func ForTest(t *testing.T, settings ...string) *Store {
 }
 
 // StopAfter stops the store after a test. The test fails if a member has exited.
-func (s *Store) StopAfter(t *testing.T) {
+func (s *Store) StopAfter(t testing.TB) {
 	t.Cleanup(func() {
 		if err := s.Stop(); err != nil {
 			t.Error(err)

@@ -59,12 +59,21 @@ impl Watches {
         create: WatchCreateRequest,
         requires_leader: bool,
     ) -> Self {
-        let io = TokioIo::new(connect(&store.spec(index).client_address).await);
-        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
+        let socket = connect(&store.spec(index).client_address).await;
+        Self::over(socket, ("hasleader", &requires_leader.to_string()), create).await
+    }
+
+    /// Sends one field of metadata.
+    pub(super) async fn over(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        (name, value): (&str, &str),
+        create: WatchCreateRequest,
+    ) -> Self {
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.unwrap();
         let ((requests, mut receiver), connection) = (mpsc::channel(16), JoinSet::from_iter([connection]));
         let request = Request::post("http://test/etcdserverpb.Watch/Watch")
             .header("content-type", "application/grpc")
-            .header("hasleader", requires_leader.to_string())
+            .header(name, value)
             .body(StreamBody::new(futures_util::stream::poll_fn(move |context| receiver.poll_recv(context))));
         let (head, body) = sender.send_request(request.unwrap()).await.unwrap().into_parts();
         assert_eq!(head.headers.get("grpc-message"), None);

@@ -1,12 +1,15 @@
 //! Slow clients, large revisions, and the memory of many watches.
 
+use std::fmt::Display;
+
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_etcd::messages::{DELETE, WatchCreateRequest};
-use annulus_harness::{Etcd, Store, print_note};
+use annulus_harness::{Dev, Etcd, Http, Store, print_note};
+use annulus_tls::{Connector, Options, Pem};
 use futures_util::future::join_all;
 use serde_json::json;
 
-use super::clients::{Lines, Watches, all_keys, one_key, until_metric};
+use super::clients::{Lines, Watches, all_keys, connect, one_key, until_metric};
 use crate::keyspaces::scene::{etcd, put};
 
 async fn store_with_small_caches() -> Store {
@@ -16,8 +19,12 @@ async fn store_with_small_caches() -> Store {
 }
 
 fn memory_kib(store: &Store) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", store.pid(0))).unwrap();
-    status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB")?.parse().ok()).unwrap()
+    status_kib(store.pid(0), "RssAnon:")
+}
+
+fn status_kib(pid: impl Display, field: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB")?.parse().ok()).unwrap()
 }
 
 #[tokio::test]
@@ -107,4 +114,46 @@ async fn idle_watches_are_small_and_leave_with_their_stream() {
     until_metric(&store, "annulus_watches_open", WATCHES).await;
     drop(watches);
     until_metric(&store, "annulus_watches_open", 0).await;
+}
+
+#[tokio::test]
+async fn fifty_idle_keyspaces_with_watches_need_little_memory() {
+    const KEYSPACES: usize = 50;
+    const WATCHES: usize = 50;
+    let dev = Dev::ready_with_tls().await;
+    let (admin, members) = (dev.shell(), dev.members());
+    let total_mib = |field| members.iter().map(|member| status_kib(member.pid.unwrap(), field)).sum::<u64>() / 1024;
+    let rule = |number| {
+        let allow = json!([{"keyspace": format!("team-{number}"), "can": ["read", "write"]}]);
+        let spec = json!({"subjects": [{"user": format!("team-{number}")}], "allow": allow});
+        json!({"metadata": {"name": format!("team-{number}")}, "spec": spec}).to_string()
+    };
+    admin.write("rules.yaml", &Vec::from_iter((0..KEYSPACES).map(rule)).join("\n---\n"));
+    admin.run("access apply -f rules.yaml", 0);
+    let tls = Connector::new(Options { ca: dev.credentials().ca.map(Pem::File), ..Options::default() }).unwrap();
+    let (before_mib, mut teams) = (total_mib("RssAnon:"), Vec::new());
+    for number in 0..KEYSPACES {
+        let (name, address) = (format!("team-{number}"), dev.address(number % members.len()));
+        admin.run(&format!("keyspaces create {name}"), 0);
+        let credentials = admin.add_user(&name).credentials;
+        let token = std::fs::read_to_string(admin.folder.join(format!("{name}.token"))).unwrap();
+        let socket = tls.connect("127.0.0.1", connect(&address).await).await.unwrap();
+        let mut watches = Watches::over(socket, ("token", token.trim()), one_key("0")).await;
+        for key in 1..WATCHES {
+            assert!(!watches.create(one_key(&key.to_string())).await.canceled);
+        }
+        teams.push((Etcd::with(Http::with_credentials(credentials), &address), watches));
+    }
+    for (number, (etcd, _)) in teams.iter().enumerate() {
+        put(etcd, &number.to_string(), "").await;
+    }
+    for (number, (_, watches)) in (0..).zip(&mut teams) {
+        assert_eq!(watches.next().await.unwrap().watch_id, number, "each team has only its own events");
+    }
+    let added_mib = total_mib("RssAnon:").saturating_sub(before_mib);
+    let resident_mib = total_mib("VmRSS:");
+    print_note(format!(
+        "{KEYSPACES} keyspaces with {WATCHES} watches: {added_mib} MiB more, {resident_mib} MiB in three members"
+    ));
+    assert!(added_mib < 2 * KEYSPACES as u64, "{added_mib} MiB");
 }
