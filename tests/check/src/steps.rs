@@ -92,6 +92,14 @@ const ORACLE: Step = Step {
     ..CLIENT
 };
 
+/// Default values for the linters of the driver for Kubernetes' storage tests. They compile large parts of Kubernetes.
+const STORAGE_TESTS: Step = Step {
+    folder: "tests/etcd/kubernetes",
+    environment: WITHOUT_CGO,
+    inputs: Some(Inputs { package: "annulus-check", paths: &["tests/etcd/kubernetes", "tests/etcd/servers"] }),
+    ..CHECK
+};
+
 /// All builds of etcd's packages use the same settings, so that they share Go's cache.
 const WITHOUT_CGO: &[(&str, &str)] = &[("CGO_ENABLED", "0")];
 
@@ -257,7 +265,6 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "staticcheck", command: "staticcheck ./...", folder: GO, needs: &[Tool::Staticcheck], ..CHECK },
     Step { name: "kstatus", command: "go test -count=1 -vet=all ./...", folder: KSTATUS, needs: &[Tool::Go], ..CHECK },
     Step { name: "kstatus-lint", command: "staticcheck ./...", folder: KSTATUS, needs: &[Tool::Staticcheck], ..CHECK },
-    // `tests/etcd/run` lints the programs that need Kubernetes or jetcd to compile.
     Step {
         name: "etcd-vet",
         command: "go vet ./... annulus.dev/tests/etcd/servers/...",
@@ -288,6 +295,22 @@ pub(crate) const STEPS: &[Step] = &[
         needs: &[Tool::Rustfmt],
         ..CHECK
     },
+    Step {
+        name: "etcd-clippy",
+        command: "cargo clippy --locked -- -D warnings",
+        folder: "tests/etcd/clients/rust",
+        needs: &[Tool::Clippy, Tool::Protoc],
+        ..CHECK
+    },
+    Step {
+        name: "etcd-java",
+        command: "mvn --batch-mode compiler:compile checkstyle:check",
+        folder: "tests/etcd/clients/java",
+        needs: &[Tool::Maven],
+        ..CHECK
+    },
+    Step { name: "etcd-storage-vet", command: "go vet ./...", needs: &[Tool::Go], ..STORAGE_TESTS },
+    Step { name: "etcd-storage-lint", command: "staticcheck ./...", needs: &[Tool::Staticcheck], ..STORAGE_TESTS },
     // Builds the binary that the README's first command runs.
     Step { name: "build", command: "cargo build --release --package annulus --no-default-features", ..CHECK },
     Step {
@@ -376,7 +399,15 @@ mod tests {
                     "mypy"
                 ][..],
                 &clients,
-                &["etcd-vet", "etcd-lint", "etcd-eslint", "etcd-fmt"]
+                &[
+                    "etcd-vet",
+                    "etcd-lint",
+                    "etcd-eslint",
+                    "etcd-fmt",
+                    "etcd-java",
+                    "etcd-storage-vet",
+                    "etcd-storage-lint"
+                ]
             ]
             .concat()
         );

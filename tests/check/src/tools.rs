@@ -19,6 +19,8 @@ pub(crate) enum Tool {
     Openssl,
     Chromium,
     Nginx,
+    Maven,
+    Protoc,
     /// The commit of the last release. A shallow clone or a source archive lacks it.
     History,
 }
@@ -41,6 +43,8 @@ impl Tool {
             Tool::Openssl => "OpenSSL",
             Tool::Chromium => "Chromium",
             Tool::Nginx => "nginx",
+            Tool::Maven => "Maven",
+            Tool::Protoc => "protoc",
             Tool::History => "the git history",
         }
     }
@@ -64,6 +68,8 @@ impl Tool {
             Tool::Openssl => "openssl version",
             Tool::Chromium => "chromium --version",
             Tool::Nginx => "nginx -v",
+            Tool::Maven => "mvn --version",
+            Tool::Protoc => "protoc --version",
             Tool::History => "tests/compatibility/released commit",
         }
     }
@@ -86,6 +92,8 @@ impl Tool {
             Tool::Openssl => "apt install openssl",
             Tool::Chromium => "apt install chromium",
             Tool::Nginx => "apt install nginx-light; PATH=$PATH:/usr/sbin",
+            Tool::Maven => "apt install maven default-jdk-headless",
+            Tool::Protoc => "apt install protobuf-compiler",
             Tool::History => "git fetch --unshallow",
         }
     }

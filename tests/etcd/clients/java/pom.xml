@@ -3,12 +3,42 @@
   <groupId>dev.annulus</groupId>
   <artifactId>jetcd-check</artifactId>
   <version>0</version>
+  <properties>
+    <!-- The script `programs` sets the version that it tests. -->
+    <jetcd.version>0.8.6</jetcd.version>
+    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>io.etcd</groupId>
       <artifactId>jetcd-core</artifactId>
-      <!-- The script `programs` sets the version. -->
       <version>${jetcd.version}</version>
     </dependency>
   </dependencies>
+  <!-- `mvn compiler:compile checkstyle:check` checks the types and the style. -->
+  <build>
+    <sourceDirectory>.</sourceDirectory>
+    <plugins>
+      <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <version>3.16.0</version>
+        <configuration>
+          <release>17</release>
+          <proc>none</proc>
+          <failOnWarning>true</failOnWarning>
+          <compilerArgs>
+            <arg>-Xlint:all,-classfile,-path</arg>
+          </compilerArgs>
+        </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-checkstyle-plugin</artifactId>
+        <version>3.6.0</version>
+        <configuration>
+          <configLocation>google_checks.xml</configLocation>
+          <violationSeverity>warning</violationSeverity>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
 </project>
