@@ -17,6 +17,7 @@ pub mod connection;
 pub mod event_stream;
 mod exchange;
 mod framing;
+mod gathered;
 mod handover;
 pub mod listener;
 mod malformed;

@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::body::Body;
 use crate::connection::{Connection, Returned, Stream, TimedStream, Timeouts};
 use crate::framing::{Fault, MAX_HEAD_BYTES};
+use crate::gathered::Gathered;
 use crate::handover::Handover;
 use crate::listener::Listener;
 use crate::malformed;
@@ -235,15 +236,19 @@ impl Accepted {
         if let Some(place) = self.place {
             connection.replace_place(place);
         }
-        let stream = TokioIo::new(TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts));
+        let stream = TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts);
         // The boxes are freed early: the handler's when the response starts, and hyper's at a handover. This keeps watches small.
         let service = service_fn(|request| Box::pin(handler(Arc::clone(&connection), request)));
         // hyper's auto builder cannot limit the size of heads.
         let ended = match is_http1 {
-            true => Box::pin(serve_http1(stream, service, &connection, stop)).await,
-            false => Box::pin(serve_http2(stream, service, executor, self.max_streams, &connection, stop))
-                .await
-                .map(|()| None),
+            true => Box::pin(serve_http1(TokioIo::new(stream), service, &connection, stop)).await,
+            false => {
+                let serve = |stream| serve_http2(stream, service, executor, self.max_streams, &connection, stop);
+                match Box::pin(Gathered::drive(stream, serve)).await {
+                    Ok(ended) => ended.map(|()| None),
+                    Err(error) => return tracing::debug!(%error, "a connection ended with an error"),
+                }
+            }
         };
         if let Err(error) = &ended {
             tracing::debug!(%error, "a connection ended with an error");
@@ -305,7 +310,7 @@ where
 }
 
 async fn serve_http2<E, F>(
-    stream: TokioIo<TimedStream>,
+    stream: Gathered<TimedStream>,
     service: impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future = F>,
     executor: E,
     max_streams: u32,
@@ -325,7 +330,7 @@ where
         .max_header_list_size(u32::try_from(2 * MAX_HEAD_BYTES).expect("128 KiB fits"))
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
-    let mut serving = std::pin::pin!(http.serve_connection(stream, service));
+    let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         biased;
         ended = &mut serving => return ended,

@@ -27,6 +27,8 @@ const PAGING_BYTES: usize = 6 * PAGE_BYTES;
 const MEMORY_INTERVAL: Duration = Duration::from_millis(5);
 /// Size of the pieces of a body. A client that reads one within the write timeout makes progress.
 const PIECE_BYTES: usize = 64 * 1024;
+/// The queue of a response has room for a page, so that the lane reads the next page while this one is sent.
+const QUEUED_PIECES: usize = PAGE_BYTES / PIECE_BYTES + 1;
 
 /// The reads and the memory of one response.
 pub(super) struct Reader<R> {
@@ -76,7 +78,7 @@ impl<R: Router> Reader<R> {
 
     /// Returns the response, and starts a task that reads its parts. An error aborts the body.
     pub(super) fn stream(mut self, parts: Parts) -> Response {
-        let (format, (sender, mut receiver)) = (self.call.format, mpsc::channel(2));
+        let (format, (sender, mut receiver)) = (self.call.format, mpsc::channel(QUEUED_PIECES));
         tokio::task::spawn_local(async move {
             let share = Arc::default();
             let hold = |bytes| Bytes::from_owner(Part { bytes, _share: Arc::clone(&share) });
