@@ -1,6 +1,6 @@
 //! One request and its response.
 
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use http::{Method, Request, Version};
@@ -21,7 +21,7 @@ pub struct Exchange<'a> {
     is_head: bool,
     version: Version,
     has_body: bool,
-    turn: OnceLock<Turn>,
+    turn: Mutex<Option<Turn>>,
 }
 
 impl<'a> Exchange<'a> {
@@ -33,7 +33,7 @@ impl<'a> Exchange<'a> {
             is_head: request.method() == Method::HEAD,
             version: request.version(),
             has_body: !request.body().is_end_stream(),
-            turn: OnceLock::new(),
+            turn: Mutex::default(),
         }
     }
 
@@ -47,9 +47,18 @@ impl<'a> Exchange<'a> {
     ///
     /// Read the request's body first. The unread bodies of waiting requests could use up the connection's flow-control window.
     pub async fn take_turn(&self) {
-        if let Some(turn) = self.connection.turn().await {
-            self.turn.get_or_init(|| turn);
-        }
+        let turn = self.connection.turn().await;
+        *self.turn() = turn;
+    }
+
+    /// Returns the turn early, because a memory budget counts the response. It could otherwise wait for the memory of a request
+    /// that waits for this turn.
+    pub fn end_turn(&self) {
+        self.turn().take();
+    }
+
+    fn turn(&self) -> MutexGuard<'_, Option<Turn>> {
+        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets a client that is still sending the body read its response, if the connection closes.
@@ -60,7 +69,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// The response to send. `is_last` announces that the connection ends after it, because the server is shutting down.
-    pub fn finish(mut self, result: Result<Response, Problem>, is_last: bool) -> Response {
+    pub fn finish(self, result: Result<Response, Problem>, is_last: bool) -> Response {
         let mut closes = is_last;
         let mut response = result.unwrap_or_else(|problem| {
             // If the client is still sending the body, the connection cannot be used again.
@@ -83,7 +92,7 @@ impl<'a> Exchange<'a> {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
         }
-        self.connection.count_unread(response, self.turn.take())
+        self.connection.count_unread(response, self.turn().take())
     }
 }
 

@@ -171,7 +171,7 @@ impl<R: Router + 'static> Edge<R> {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
         });
-        if method == Some("GET") && route != Route::Watch {
+        if method == Some("GET") && route.is_v1() && route != Route::Watch {
             exchange.take_turn().await;
         }
         let result = match self.check_request(&caller, route, parts, headers) {

@@ -4,7 +4,7 @@ use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{Command, Failure, Outcome, Output, Request};
 use annulus_etcd::messages::{CompactionRequest, HeaderResponse, ResponseHeader, TxnRequest, TxnResponse};
 use annulus_etcd::{Format, Method, Plan, Results, Shape, Status};
-use annulus_http::Response;
+use annulus_http::{Exchange, Response};
 
 use super::call::Call;
 use super::errors;
@@ -20,6 +20,7 @@ pub(super) async fn handle<R: Router>(
     call: &Call<R>,
     method: Method,
     requests: &mut Requests,
+    exchange: &Exchange<'_>,
 ) -> Result<Response, Status> {
     let Plan { txn, shape, consistency, memory_bytes } = match method {
         Method::Range => Plan::range(requests.only().await?),
@@ -38,6 +39,7 @@ pub(super) async fn handle<R: Router>(
     if results.is_complete() {
         return Ok(reader.respond(results.into_bytes(call.format, header)));
     }
+    exchange.end_turn();
     Box::pin(respond_with_pages(results, reader, call.format, header)).await.map_err(|status| late(is_write, status))
 }
 

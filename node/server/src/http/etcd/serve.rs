@@ -95,7 +95,7 @@ impl<R: Router> Received<'_, R> {
         }
         match method {
             Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
-                kv::handle(&call, method, &mut requests).await
+                kv::handle(&call, method, &mut requests, exchange).await
             }
             // Boxed, because a future is as large as its largest handler.
             _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
