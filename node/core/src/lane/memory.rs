@@ -33,7 +33,7 @@ impl<S: State> Lane<S> {
         exist && self.replicas().any(|replica| replica.can_apply(&self.state, overlay_limit))
     }
 
-    /// Adds the replicas with a backlog to the round. Their order changes, because the overlay may have room for only some of them.
+    /// Adds the replicas with a backlog to the round. Their order rotates with each tick, because the overlay may have room for only some of them.
     pub(super) fn continue_backlogs(&mut self) {
         self.round.overlay_limit = self.backlogs.overlay_limit;
         if !self.backlogs.exist {

@@ -8,13 +8,16 @@
 //! | the replica | applies its next entry |
 //! | --- | --- |
 //! | has just applied an entry that expanded | in a later round, when the overlay is below its limit |
-//! | has keyspaces | when the overlay is below twice its limit |
+//! | has keyspaces or moments | when the overlay is below twice its limit |
 //! | otherwise | at once |
 //!
 //! # Invariants
 //!
 //! - A backlog waits only for the checkpoints of its own lane.
 //! - A leader's messages report no commit of its backlog, so no follower applies an entry before its leader.
+//! - A follower with a backlog does not campaign. If the backlog lasts, it also declines the leadership, and watches use other replicas.
+
+use std::time::Duration;
 
 use raft::eraftpb::{Entry, MessageType};
 
@@ -28,13 +31,16 @@ use crate::replica::round::Round;
 use crate::state::State;
 use crate::time::Instant;
 
-/// An entry expands if it adds this much more than twice its size. A small overlay lowers the number.
+/// An entry expands if it adds this much more than twice its size. With a low limit of the overlay, it needs less.
 const EXPANSION_BYTES: usize = 64 * 1024;
 
-/// The committed entries that Raft has released.
+/// The state of a replica's backlog.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
+    /// The last committed entry that Raft has released.
     last_index: u64,
+    /// Time since which each round has ended with a backlog.
+    since: Option<Instant>,
     /// Whether the last applied entry has expanded.
     has_expanded: bool,
     has_expanded_in_round: bool,
@@ -56,6 +62,11 @@ impl Replica {
         self.applied().index < self.backlog.last_index && !self.is_damaged()
     }
 
+    /// Whether there has been a backlog for at least this time.
+    pub(super) fn has_backlog_for(&self, now: Instant, time: Duration) -> bool {
+        self.backlog.since.is_some_and(|since| now.since(since) >= time)
+    }
+
     /// Returns the size of the entries in the backlog.
     pub(crate) fn backlog_bytes(&self) -> usize {
         let (log, applied) = (self.node.store(), self.applied().index);
@@ -67,9 +78,7 @@ impl Replica {
         self.has_backlog()
             && match self.backlog.has_expanded {
                 true => state.overlay_bytes() < overlay_limit,
-                false => {
-                    state.overlay_bytes() / 2 < overlay_limit || !self.partition().is_some_and(Partition::has_keyspaces)
-                }
+                false => state.overlay_bytes() / 2 < overlay_limit || !self.partition().is_some_and(can_copy_values),
             }
     }
 
@@ -121,12 +130,18 @@ impl Replica {
         Ok(())
     }
 
-    /// Lowers the commit index in this replica's messages to the last applied entry. They start at `first_send`.
-    pub(super) fn hide_backlog(&self, first_send: usize, round: &mut Round) {
+    /// Records a backlog at the end of a round, and hides it from followers. This replica's messages start at `first_send`.
+    pub(super) fn keep_backlog(&mut self, now: Instant, first_send: usize, round: &mut Round) {
         if !self.has_backlog() {
+            self.backlog.since = None;
             return;
         }
+        self.backlog.since.get_or_insert(now);
         round.has_backlog = true;
+        if self.has_backlog_for(now, self.settings.tick()) {
+            // The leader would have given up the transfer by the time that this replica could accept it.
+            self.election.pending_transfer = None;
+        }
         for (_, sent) in &mut round.sends[first_send..] {
             if let Body::Raft { message, .. } = &mut sent.body
                 && matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat)
@@ -135,4 +150,9 @@ impl Replica {
             }
         }
     }
+}
+
+/// Whether small entries can copy stored values. Many small copies fill the overlay too, although none of them expands.
+fn can_copy_values(partition: &Partition) -> bool {
+    partition.has_keyspaces() || partition.moments_at(partition.clock_ms()).next().is_some()
 }

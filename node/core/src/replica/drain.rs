@@ -44,8 +44,8 @@ impl Replica {
             self.apply(now, state, round)?;
             self.stop_if_damaged(now, state, round);
             self.accept_pending_transfer();
-            // While the disk is behind, a backlog continues only with each tick.
-            if !(round.is_disk_behind && self.has_keyspace_backlog()) {
+            // While the disk is behind, the background work of keyspaces continues only with each tick.
+            if !(round.is_disk_behind && self.has_keyspace_work()) {
                 self.propose_expiry(now);
             }
             self.reconfigure(now);
@@ -57,7 +57,7 @@ impl Replica {
                 break;
             }
         }
-        self.hide_backlog(first_send, round);
+        self.keep_backlog(now, first_send, round);
         self.respond_to_waiters(now, round);
         self.send_keyspace_changes(now, state, round);
         self.notify_watched_followers(round);

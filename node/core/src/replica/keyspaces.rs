@@ -125,7 +125,7 @@ impl Replica {
     }
 
     /// Whether a keyspace has background work for many entries.
-    pub(super) fn has_keyspace_backlog(&self) -> bool {
+    pub(super) fn has_keyspace_work(&self) -> bool {
         self.partition().is_some_and(|partition| partition.next_keyspace_work_ms() == 0)
     }
 

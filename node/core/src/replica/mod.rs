@@ -477,7 +477,9 @@ impl Replica {
         }
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
             message.index = u64::from(self.is_watched(now));
-            let declines = self.is_evicted() || self.health.is_suspect;
+            // The field has room for one reason. A leader already avoids a follower whose disk is fuller.
+            let lags = self.has_backlog_for(now, self.settings.tick()) && self.disks.own() == DiskState::Enough;
+            let declines = self.is_evicted() || self.health.is_suspect || lags;
             message.priority = if declines { -1 } else { self.disks.own().to_priority() };
         }
         (to, PeerMessage { group: self.group, body: Body::Raft { message, stamp } })

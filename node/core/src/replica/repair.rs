@@ -109,10 +109,10 @@ impl Replica {
         (self.health.own, self.health.inspection, self.election.pending_transfer) = (None, None, None);
     }
 
-    /// A follower usually forgets its leader when it campaigns, which a damaged one never does.
+    /// A follower usually forgets its leader when it campaigns, which it never does with damage or a backlog.
     pub(super) fn forget_silent_leader(&mut self, now: Instant) {
         let is_silent = |contact| now.since(contact) > 2 * self.settings.election_timeout;
-        if self.is_damaged()
+        if (self.is_damaged() || self.has_backlog())
             && !self.leads()
             && self.leader().is_some()
             && self.election.last_contact.is_some_and(is_silent)

@@ -170,7 +170,10 @@ impl Replica {
     /// Whether this replica has a leader, and applies what the leader has applied within an election timeout.
     pub(super) fn is_current(&self, now: Instant) -> bool {
         let (index, since) = self.watchers.leader_applied;
-        self.leader().is_some() && (self.applied().index >= index || now.since(since) < self.settings.election_timeout)
+        let timeout = self.settings.election_timeout;
+        self.leader().is_some()
+            && (self.applied().index >= index || now.since(since) < timeout)
+            && (self.leads() || !self.has_backlog_for(now, timeout))
     }
 
     /// Reads a page of the current state. The caller has checked that this replica may serve linearizable reads.

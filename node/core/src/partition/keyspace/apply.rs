@@ -103,7 +103,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Returns the time at which a keyspace next needs an `Expire` entry. It is 0 while one has a backlog.
+    /// Returns the time at which a keyspace next needs an `Expire` entry. It is 0 while one has unfinished work.
     pub fn next_keyspace_work_ms(&self) -> u64 {
         self.keyspaces.all().map(Keyspace::next_work_ms).min().unwrap_or(u64::MAX)
     }

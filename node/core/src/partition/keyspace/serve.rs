@@ -26,7 +26,7 @@ impl Partition {
         self.keyspaces.active().map(|keyspace| keyspace.bytes + keyspace.history_bytes).sum()
     }
 
-    /// Whether any keyspace has records, also one that is being loaded or removed.
+    /// Whether there is a keyspace, also one that is being loaded or removed.
     pub fn has_keyspaces(&self) -> bool {
         self.keyspaces.all().next().is_some()
     }
