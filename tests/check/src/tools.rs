@@ -69,7 +69,7 @@ impl Tool {
             Tool::Chromium => "chromium --version",
             Tool::Nginx => "nginx -v",
             Tool::Maven => "mvn --version",
-            Tool::Protoc => "protoc --version",
+            Tool::Protoc => "protoc --descriptor_set_out=/dev/null google/protobuf/descriptor.proto",
             Tool::History => "tests/compatibility/released commit",
         }
     }
@@ -93,7 +93,7 @@ impl Tool {
             Tool::Chromium => "apt install chromium",
             Tool::Nginx => "apt install nginx-light; PATH=$PATH:/usr/sbin",
             Tool::Maven => "apt install maven default-jdk-headless",
-            Tool::Protoc => "apt install protobuf-compiler",
+            Tool::Protoc => "apt install protobuf-compiler libprotobuf-dev",
             Tool::History => "git fetch --unshallow",
         }
     }

@@ -31,7 +31,7 @@ func BenchmarkListing(b *testing.B) {
 			for round := 0; b.Loop(); round++ {
 				for side, clients := range sides {
 					started := time.Now()
-					list(b, clients[round%len(clients)], limit)
+					listAll(b, clients[round%len(clients)], limit)
 					times[side] = append(times[side], time.Since(started))
 				}
 			}
@@ -60,8 +60,8 @@ func filled(b *testing.B, store *servers.Store) (clients []pb.KVClient) {
 	return clients
 }
 
-// list reads all keys at one revision, in pages of at most `limit` keys.
-func list(b *testing.B, client pb.KVClient, limit int64) {
+// listAll reads all keys at one revision, in pages of at most `limit` keys.
+func listAll(b *testing.B, client pb.KVClient, limit int64) {
 	request, count := &pb.RangeRequest{Key: []byte("/registry/pods/"), RangeEnd: []byte("/registry/pods0"), Limit: limit}, 0
 	for more := true; more; {
 		page := must(client.Range(b.Context(), request))

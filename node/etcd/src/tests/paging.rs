@@ -151,10 +151,10 @@ fn a_transaction_in_parts_equals_the_whole_message() {
 
 #[test]
 fn a_sort_above_the_limit_fails_after_one_pass() {
-    let mut store = Store::with(140, 0, 1 << 20);
+    let mut store = Store::with(141, 0, 1 << 20);
     let by_value = |limit| Plan::range(RangeRequest { sort_target: 4, sort_order: 1, limit, ..all() }).unwrap();
-    assert!(store.try_measure(by_value(0)).unwrap_err().message.contains("128 MiB to sort"));
-    assert_eq!(store.reads, 140);
+    assert!(store.try_measure(by_value(0)).map(drop).unwrap_err().message.contains("128 MiB to sort"));
+    assert_eq!(store.reads, 141);
     assert!(store.try_measure(by_value(2)).is_ok());
 }
 
@@ -164,12 +164,12 @@ fn the_sorts_of_a_transaction_share_the_limit() {
     let by_value = range(RangeRequest { sort_target: 4, sort_order: 1, ..all() });
     let sorts = |count| Plan::txn(txn(vec![by_value.clone(); count])).unwrap();
     assert!(store.try_measure(sorts(63)).is_ok());
-    assert!(store.try_measure(sorts(64)).unwrap_err().message.contains("128 MiB to sort"));
+    assert!(store.try_measure(sorts(64)).map(drop).unwrap_err().message.contains("128 MiB to sort"));
 }
 
 #[test]
 fn a_comparison_for_equality_reads_only_values_with_the_same_length() {
-    let mut store = Store::with(70, 0, 1 << 20);
+    let mut store = Store::with(71, 0, 1 << 20);
     let mut compare = |result| {
         let (key, range_end, value) = ("\0".into(), "\0".into(), "short".into());
         let compare = vec![Compare { target: 3, result, key, range_end, value, ..Compare::default() }];
