@@ -229,14 +229,14 @@ fn write_text(
             "\n{done} of {partitions} partitions have {replicas}; `annulus plan --watch` shows the progress"
         )?;
     }
-    let last_copies = last_copies(ring, health);
+    let missing = missing_members(ring, health);
     let remedy = (leaderless > 0).then(|| {
         "A partition needs a majority of its members. If their data is permanently lost, run `annulus members recover`.".to_owned()
     });
-    let is_denied = findings.0.iter().all(|report| report.presence == Presence::Denied) && !findings.0.is_empty();
+    let is_denied = findings.0.iter().any(|report| report.presence == Presence::Denied);
     let denied = is_denied.then(|| "Checks and damage are shown only with the right `admin`.".to_owned());
     let damage = findings.last_check().into_iter().chain(denied).chain(findings.paragraphs(&Platform::Processes));
-    let advice = damage.chain(last_copies).chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
+    let advice = damage.chain(missing).chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
     let advice = advice.chain(keyspaces.and_then(keyspaces::quota_warning));
     for line in advice.chain(security.summary()).chain(security.warnings(0, unix_time())) {
         writeln!(out, "\n{line}")?;
@@ -244,19 +244,22 @@ fn write_text(
     Ok(())
 }
 
-/// Reports partitions with only one replica on a member that is alive, while others are not.
-fn last_copies(ring: &Ring, health: &[Health]) -> Option<String> {
+/// Reports the members that are not alive, and the partitions that therefore have only one replica.
+fn missing_members(ring: &Ring, health: &[Health]) -> Option<String> {
     let (alive, dead): (Vec<_>, Vec<_>) = ring::by_name(ring).into_iter().zip(health).partition(|(_, it)| it.alive);
     let copies = |replicas: &[MemberId]| alive.iter().filter(|(member, _)| replicas.contains(&member.id)).count();
     let last = ring.assignments().iter().filter(|assignment| copies(&assignment.replicas) == 1).count();
     let dead: Vec<&str> = dead.iter().map(|(member, _)| member.name.as_str()).collect();
     let partitions = if last == 1 { "1 partition has".to_owned() } else { format!("{last} partitions have") };
-    (last > 0 && !dead.is_empty() && ring.replication_factor > 1).then(|| {
-        format!(
-            "{partitions} only one replica on a member that is alive. If it is lost, their keys are lost. Start {}.",
-            dead.join(", ")
-        )
-    })
+    let risk = match last {
+        // If no member responds at its own address, this client reaches the store in another way.
+        _ if dead.is_empty() || alive.is_empty() => return None,
+        1.. if ring.replication_factor > 1 => {
+            format!("{partitions} only one replica on a member that is alive. If it is lost, their keys are lost.")
+        }
+        _ => "Not all members are alive, so the store tolerates fewer further failures.".to_owned(),
+    };
+    Some(format!("{risk} Start {}.", dead.join(", ")))
 }
 
 /// Reports the members whose disks are nearly full.
@@ -308,6 +311,7 @@ fn write_json(
 
 #[cfg(test)]
 mod tests {
+    use annulus_command::integrity::Report;
     use serde_json::Value;
 
     use super::*;
@@ -362,9 +366,30 @@ mod tests {
         }));
         let ring: Ring = ring.unwrap();
         let health = |alive| Health { alive, ready: alive, disk: None };
-        let text = last_copies(&ring, &[health(true), health(false)]).unwrap();
+        let text = missing_members(&ring, &[health(true), health(false)]).unwrap();
         assert!(text.starts_with("2 partitions have only one replica") && text.ends_with("Start node-2."), "{text}");
-        assert_eq!(last_copies(&ring, &[health(true), health(true)]), None);
+        assert_eq!(missing_members(&ring, &[health(true), health(true)]), None);
+        assert_eq!(missing_members(&ring, &[health(false), health(false)]), None);
+    }
+
+    #[test]
+    fn a_missing_member_is_reported_although_all_partitions_have_a_majority() {
+        let ids = [1, 2, 3].map(|number| format!("{number:016x}"));
+        let members = (1..).zip(&ids).map(
+            |(number, id)| json!({"id": id, "name": format!("node-{number}"), "state": "active", "client_address": "h:1"}),
+        );
+        let ring = serde_json::from_value(json!({
+            "cluster": "00010203-0405-0607-0809-0a0b0c0d0e0f", "epoch": 1, "partitions": 1, "replication_factor": 3,
+            "members": Vec::from_iter(members), "assignments": [{"partition": 0, "replicas": ids, "leader": ids[0]}],
+        }));
+        let health = [true, true, false].map(|alive| Health { alive, ready: alive, disk: None });
+        let reports = [Presence::Denied, Presence::Denied, Presence::Silent("refused".to_owned())];
+        let (findings, mut text) =
+            (Findings(reports.map(|presence| Report { presence, ..Report::default() }).into()), Vec::new());
+        write_text(&mut text, &ring.unwrap(), &health, &Reports::default(), &findings, None).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains("fewer further failures. Start node-3."), "{text}");
+        assert!(text.contains("damage are shown only with the right `admin`"), "{text}");
     }
 
     #[test]

@@ -168,8 +168,8 @@ pub fn quota_warning(list: &List) -> Option<String> {
     let full: Vec<String> = nearly_full(list).map(|it| format!("{} {} %", it.name, used_percent(it))).collect();
     (!full.is_empty()).then(|| {
         format!(
-            "Keyspaces are full or nearly full: {}. A full keyspace rejects new keys. Delete keys, or raise the quota with \
-             `keyspaces change NAME --quota SIZE`.",
+            "Keyspaces are full or nearly full: {}. A full keyspace rejects new keys, larger values, leases and locks. \
+             Delete keys, or raise the quota with `annulus keyspaces change NAME --quota SIZE`.",
             full.join(", ")
         )
     })
