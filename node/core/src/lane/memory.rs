@@ -7,36 +7,21 @@ use crate::replica::Replica;
 use crate::request::Reply;
 use crate::state::State;
 
-/// The committed entries that wait for room in the overlay.
-#[derive(Debug)]
-pub(super) struct Backlogs {
-    pub(super) overlay_limit: usize,
-    /// As of the last round.
-    pub(super) exist: bool,
-}
-
-impl Default for Backlogs {
-    fn default() -> Self {
-        Self { overlay_limit: usize::MAX, exist: false }
-    }
-}
-
 impl<S: State> Lane<S> {
     /// Sets the size of the overlay from which entries with large changes wait. The runtime must start a checkpoint at this size.
     pub fn limit_overlay(&mut self, bytes: usize) {
-        self.backlogs.overlay_limit = bytes.max(1);
+        self.overlay_limit = bytes.max(1);
     }
 
     /// Whether another round would apply entries, even without an input. Call this after each round, and after a checkpoint has begun.
     pub fn can_apply(&self) -> bool {
-        let Backlogs { overlay_limit, exist } = self.backlogs;
-        exist && self.replicas().any(|replica| replica.can_apply(&self.state, overlay_limit))
+        self.has_backlog && self.replicas().any(|replica| replica.can_apply(&self.state, self.overlay_limit))
     }
 
     /// Adds the replicas with a backlog to the round. Their order rotates with each tick, because the overlay may have room for only some of them.
     pub(super) fn continue_backlogs(&mut self) {
-        self.round.overlay_limit = self.backlogs.overlay_limit;
-        if !self.backlogs.exist {
+        self.round.overlay_limit = self.overlay_limit;
+        if !self.has_backlog {
             return;
         }
         let mut groups: Vec<GroupId> = self.replicas().filter(|it| it.has_backlog()).map(Replica::group).collect();

@@ -121,7 +121,10 @@ pub struct Lane<S> {
     /// Rounds whose writes are not durable yet.
     in_flight: VecDeque<InFlight>,
     pressure: Pressure,
-    backlogs: memory::Backlogs,
+    /// See [`Self::limit_overlay`].
+    overlay_limit: usize,
+    /// Whether committed entries of a replica wait for room in the overlay, as of the last round.
+    has_backlog: bool,
     /// Snapshot chunks that wait for the pressure to fall.
     waiting_chunks: WaitingChunks,
     disk: (DiskState, u64),
@@ -181,7 +184,8 @@ impl<S: State> Lane<S> {
             number: 0,
             in_flight: VecDeque::new(),
             pressure: Pressure::None,
-            backlogs: memory::Backlogs::default(),
+            overlay_limit: usize::MAX,
+            has_backlog: false,
             waiting_chunks: WaitingChunks::default(),
             disk: (DiskState::default(), u64::MAX),
             map: None,
@@ -459,7 +463,7 @@ impl<S: State> Lane<S> {
         }
         // If this lane has no such replica, the sender has a newer map and will send it.
         let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut) else { return Ok(()) };
-        if entries && replica.backlog_bytes() >= self.backlogs.overlay_limit {
+        if entries && replica.backlog_bytes() >= self.overlay_limit {
             // The leader sends them again.
             return Ok(());
         }
@@ -572,7 +576,7 @@ impl<S: State> Lane<S> {
             overlay_limit: _,
             has_backlog,
         } = std::mem::take(&mut self.round);
-        (self.round.pace, self.backlogs.exist) = (pace, has_backlog);
+        (self.round.pace, self.has_backlog) = (pace, has_backlog);
         self.watches.limit_histories(recorded, &mut self.replicas);
         self.next_chunk = snapshots.then_some(Purpose::Repair).or(self.next_chunk);
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();

@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use raft::eraftpb::{Entry, MessageType};
+use raft::eraftpb::MessageType;
 
 use crate::group::LogPosition;
 use crate::message::Body;
@@ -33,28 +33,6 @@ use crate::time::Instant;
 
 /// An entry expands if it adds this much more than twice its size. With a low limit of the overlay, it needs less.
 const EXPANSION_BYTES: usize = 64 * 1024;
-
-/// The state of a replica's backlog.
-#[derive(Debug, Default)]
-pub(super) struct Backlog {
-    /// The last committed entry that Raft has released.
-    last_index: u64,
-    /// Time since which each round has ended with a backlog.
-    since: Option<Instant>,
-    /// Whether the last applied entry has expanded.
-    has_expanded: bool,
-    has_expanded_in_round: bool,
-}
-
-impl Backlog {
-    pub(super) fn begin_round(&mut self) {
-        self.has_expanded_in_round = false;
-    }
-
-    pub(super) fn add(&mut self, committed: &[Entry]) {
-        self.last_index = committed.last().map_or(self.last_index, |entry| entry.index);
-    }
-}
 
 impl Replica {
     /// Whether committed entries wait to be applied. A damaged replica skips them, because the snapshot of its repair includes them.

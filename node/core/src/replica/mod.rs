@@ -13,6 +13,7 @@
 
 mod admit;
 mod apply;
+mod backlog;
 mod backups;
 mod blocked;
 mod candidacy;
@@ -108,7 +109,7 @@ pub struct Replica {
     settings: Settings,
     node: RawNode<Log>,
     machine: Machine,
-    backlog: apply::Backlog,
+    backlog: backlog::Backlog,
     generation: u32,
     lease: Lease,
     election: candidacy::Election,
@@ -207,7 +208,7 @@ impl Replica {
             settings,
             node,
             machine: Machine::empty(TableId { group, generation }),
-            backlog: apply::Backlog::default(),
+            backlog: backlog::Backlog::default(),
             generation,
             lease: Lease::default(),
             election,

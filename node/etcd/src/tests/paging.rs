@@ -65,7 +65,11 @@ impl Store {
     }
 
     fn try_measure(&mut self, Plan { txn, shape, .. }: Plan) -> Result<Results, Status> {
-        let output = if txn.writes() { self.write(Command::Txn(txn)) } else { run(self.read(Read::Txn(txn))) };
+        let output = if txn.writes() {
+            self.write(Command::Txn(txn))
+        } else {
+            self.read(Read::Txn(txn)).now_or_never().unwrap()?
+        };
         let Output::Txn(outcome) = output else { panic!("{output:?}") };
         let mut results = Results::new(shape, outcome).unwrap();
         results.measure(self).now_or_never().unwrap().map(|_| results)
