@@ -4,6 +4,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
 import io.etcd.jetcd.KV;
+import io.etcd.jetcd.Lease;
 import io.etcd.jetcd.Lock;
 import io.etcd.jetcd.lock.LockResponse;
 import io.etcd.jetcd.options.WatchOption;
@@ -21,9 +22,11 @@ final class Check {
 
   private static void putAndWatch(Client client, ByteSequence key) throws Exception {
     KV keys = client.getKVClient();
-    WatchOption fromNow = WatchOption.builder().withRevision(keys.get(key).get().getHeader().getRevision() + 1).build();
+    long revision = keys.get(key).get().getHeader().getRevision();
+    WatchOption fromNow = WatchOption.builder().withRevision(revision + 1).build();
     CompletableFuture<ByteSequence> change = new CompletableFuture<>();
-    client.getWatchClient().watch(key, fromNow, batch -> batch.getEvents().forEach(event -> change.complete(event.getKeyValue().getValue())));
+    client.getWatchClient().watch(key, fromNow, batch ->
+        batch.getEvents().forEach(event -> change.complete(event.getKeyValue().getValue())));
     keys.put(key, ByteSequence.from("one", UTF_8)).get();
     System.out.println("get=" + keys.get(key).get().getKvs().get(0).getValue().toString(UTF_8));
     System.out.println("watch=" + change.get().toString(UTF_8));
@@ -31,9 +34,11 @@ final class Check {
 
   private static void lock(Client client, ByteSequence name) throws Exception {
     Lock locks = client.getLockClient();
-    ByteSequence held = locks.lock(name, client.getLeaseClient().grant(60).get().getID()).get().getKey();
-    CompletableFuture<LockResponse> waiting = locks.lock(name, client.getLeaseClient().grant(60).get().getID());
-    System.out.println("excluded=" + (waiting.copy().completeOnTimeout(null, 1, SECONDS).get() == null));
+    Lease leases = client.getLeaseClient();
+    ByteSequence held = locks.lock(name, leases.grant(60).get().getID()).get().getKey();
+    CompletableFuture<LockResponse> waiting = locks.lock(name, leases.grant(60).get().getID());
+    LockResponse early = waiting.copy().completeOnTimeout(null, 1, SECONDS).get();
+    System.out.println("excluded=" + (early == null));
     locks.unlock(held).get();
     System.out.println("acquired=" + !waiting.get().getKey().equals(held));
   }
