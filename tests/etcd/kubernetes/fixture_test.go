@@ -115,7 +115,7 @@ func (f *fixture) checkKey(ctx context.Context, t *testing.T, key string) {
 	require.Len(t, response.Kvs, 1)
 	var pod example.Pod
 	require.NoError(t, runtime.DecodeInto(f.codec, response.Kvs[0].Value[len(valuePrefix):], &pod))
-	require.Empty(t, pod.ResourceVersion+pod.SelfLink)
+	require.Empty(t, pod.ResourceVersion+pod.GetSelfLink())
 }
 
 // checkCalls checks the cost of a list. The API server doubles the size of each further page, up to 10,000 objects.

@@ -222,10 +222,10 @@ impl Store {
         until("a node logs the expected text", WAIT_LIMIT, async || self.log(index).contains(text).then_some(())).await;
     }
 
-    /// Waits until the store has this format level.
+    /// Waits until the store has at least this format level.
     pub async fn until_format_level(&self, level: u16) {
         until("the format level has risen", WAIT_LIMIT, async || {
-            (self.try_plan(0).await?.format_level == level).then_some(())
+            (self.try_plan(0).await?.format_level >= level).then_some(())
         })
         .await;
     }
