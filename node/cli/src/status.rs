@@ -257,7 +257,7 @@ fn missing_members(ring: &Ring, health: &[Health]) -> Option<String> {
         1.. if ring.replication_factor > 1 => {
             format!("{partitions} only one replica on a member that is alive. If it is lost, their keys are lost.")
         }
-        _ => "Not all members are alive, so the store tolerates fewer further failures.".to_owned(),
+        _ => "Not all members are alive, so the store has less protection against failures.".to_owned(),
     };
     Some(format!("{risk} Start {}.", dead.join(", ")))
 }
@@ -388,7 +388,7 @@ mod tests {
             (Findings(reports.map(|presence| Report { presence, ..Report::default() }).into()), Vec::new());
         write_text(&mut text, &ring.unwrap(), &health, &Reports::default(), &findings, None).unwrap();
         let text = String::from_utf8(text).unwrap();
-        assert!(text.contains("fewer further failures. Start node-3."), "{text}");
+        assert!(text.contains("against failures. Start node-3."), "{text}");
         assert!(text.contains("damage are shown only with the right `admin`"), "{text}");
     }
 
