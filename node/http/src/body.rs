@@ -21,7 +21,7 @@ pub struct Body {
     inner: Inner,
     /// Counts the parts, for HTTP/2.
     unread: Option<Arc<UnreadParts>>,
-    /// The last part of a complete body takes it.
+    /// The request's turn. It moves into the last part of a complete body.
     turn: Option<Turn>,
     trailers: Option<Trailers>,
 }

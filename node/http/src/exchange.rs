@@ -51,8 +51,8 @@ impl<'a> Exchange<'a> {
         *self.turn() = turn;
     }
 
-    /// Returns the turn early, because a memory budget counts the response. It could otherwise wait for the memory of a request
-    /// that waits for this turn.
+    /// Ends the turn early, for a response that a memory budget counts. Otherwise two requests could block each other: one has the
+    /// turn and needs memory, and the other has the memory and needs a turn.
     pub fn end_turn(&self) {
         self.turn().take();
     }

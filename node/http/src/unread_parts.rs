@@ -10,7 +10,7 @@
 //! A response whose server is still preparing the next part has no unread part, so it does not count. While only the events
 //! of watches are unread, their [`Patience`] decides.
 //!
-//! No memory budget counts a small response. Instead, its request needs one of the connection's turns, and the last part returns it.
+//! No memory budget counts a small response. Instead, its request needs one of the connection's turns, until the last part is sent.
 //!
 //! The time without progress is measured in steps. A pause of this process counts as one step, however long it is,
 //! because the client may have read during the pause.
