@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! message := group:u32 body
-//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk | 6 position | 7 index:u64 check
+//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk | 6 position | 7 index:u64 check | 8 report usage
 //!            (2: a chunk whose `last` had no epoch; read, not written)
 //! raft    := kind:u8 term:u64 present:u16 numbers:u64* entries:list<entry>? context:bytes?
 //!            (bits of `present` from the lowest: log_term index commit commit_term request_snapshot reject_hint priority
@@ -18,6 +18,7 @@
 //! chunk_ack := stream next:u32
 //! stream  := term:u64 position attempt:u32
 //! report  := epoch:u64 list<group:u32 term:u64 configuration behind:list<u64> bytes:u64 sent:option<u64>>
+//! usage   := option<free_bytes:u64 total_bytes:u64> list<group:u32 keyspace_bytes:u64>
 //! ```
 
 use annulus_types::id::GroupId;
@@ -29,7 +30,7 @@ use crate::group::{
     Configuration, LogPosition, read_configuration, read_configuration_without_epoch, read_position,
     write_configuration, write_position,
 };
-use crate::map::report::{Report, read_report, write_report};
+use crate::map::report::{Report, read_report, read_usage, write_report, write_usage};
 use crate::partition::check;
 
 /// A message between two replicas of a group. The link identifies the sender.
@@ -127,6 +128,7 @@ const REPORT: u8 = 4;
 const CHUNK: u8 = 5;
 const APPLIED: u8 = 6;
 const CHECK: u8 = 7;
+const REPORT_WITH_USAGE: u8 = 8;
 
 /// Writes a message.
 pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
@@ -149,8 +151,9 @@ pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
             writer.u32(*next);
         }
         Body::Report(report) => {
-            writer.u8(REPORT);
+            writer.u8(if report.usage.is_some() { REPORT_WITH_USAGE } else { REPORT });
             write_report(writer, report);
+            report.usage.iter().for_each(|usage| write_usage(writer, usage));
         }
         Body::Applied(position) => {
             writer.u8(APPLIED);
@@ -176,6 +179,10 @@ pub fn read_message(reader: &mut Reader) -> Result<PeerMessage> {
         CHUNK_WITHOUT_EPOCH => Body::Chunk(read_chunk(reader, read_configuration_without_epoch)?),
         CHUNK_ACK => Body::ChunkAck { stream: read_stream(reader)?, next: reader.u32()? },
         REPORT => Body::Report(read_report(reader)?),
+        REPORT_WITH_USAGE => {
+            let report = read_report(reader)?;
+            Body::Report(Report { usage: Some(read_usage(reader)?), ..report })
+        }
         APPLIED => Body::Applied(read_position(reader)?),
         CHECK => Body::Check { index: reader.u64()?, report: check::codec::read_report(reader)? },
         id => return Err(reader.unknown(id)),

@@ -136,6 +136,11 @@ impl Volume {
         self.0.state()
     }
 
+    /// Returns the size of the volume's files plus the free space, or `None` if it is unknown.
+    pub fn total_bytes(&self) -> Option<u64> {
+        Some(self.0.total.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
     /// Registers a lane.
     pub(super) fn lane(&self) -> LaneSpace {
         self.0.lanes.fetch_add(1, Ordering::Relaxed);

@@ -97,6 +97,13 @@ fn read_bytes(input: &mut Bytes) -> Option<Bytes> {
     (length <= input.len()).then(|| input.split_to(length))
 }
 
+/// Decodes a page of keyspaces: the start of the next page, if there is one, and a list.
+pub fn decode_page(mut page: Bytes) -> Result<(Vec<Record>, Option<String>), DecodeError> {
+    let length = page.try_get_u32_le().map_err(|_| DecodeError)? as usize;
+    let next = page.get(..length).and_then(|next| str::from_utf8(next).ok()).ok_or(DecodeError)?;
+    Ok((decode(page.slice(length..))?, (length > 0).then(|| next.to_owned())))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -323,6 +323,7 @@ impl LaneThreads {
         let (disk, free_bytes) = self.space.plan(self.lane.state());
         self.disk = if self.wal_waits { DiskState::Full } else { disk };
         self.lane.set_disk(self.disk, free_bytes);
+        self.lane.set_disk_size(self.space.volume().total_bytes());
         let pressure = self.pressure();
         self.behind |= pressure != Pressure::None;
         self.lane.set_pressure(pressure);

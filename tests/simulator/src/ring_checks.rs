@@ -287,7 +287,9 @@ pub fn check_history(events: &[Past], map: &Map) -> Result<(), Violation> {
         Reason::Bootstrap => event.epoch != 1,
         Reason::Level(level) => *level == 0,
         Reason::Members(message) => message.is_empty() && event.fence == 0,
-        Reason::Drain(message) | Reason::Undrain(message) | Reason::Remove(message) => message.is_empty(),
+        Reason::Drain(message) | Reason::Undrain(message) | Reason::Remove(message) | Reason::Balance(message) => {
+            message.is_empty()
+        }
         Reason::Moves { started, finished, cancelled, message } => {
             started + finished + cancelled == 0 && message.is_empty()
         }

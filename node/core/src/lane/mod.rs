@@ -22,6 +22,7 @@ mod checks;
 mod memory;
 mod output;
 mod recovery;
+mod reports;
 mod scan_many;
 mod schedule;
 mod snapshots;
@@ -41,7 +42,7 @@ use crate::lane::watches::Watches;
 use crate::map;
 use crate::map::Map;
 use crate::map::level::MemberLevels;
-use crate::map::report::{REPORT_EVERY, Report};
+use crate::map::report::REPORT_EVERY;
 use crate::message::{Body, PeerMessage};
 use crate::partition::{keyspace, txn};
 use crate::replica::{Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings};
@@ -128,6 +129,8 @@ pub struct Lane<S> {
     /// Snapshot chunks that wait for the pressure to fall.
     waiting_chunks: WaitingChunks,
     disk: (DiskState, u64),
+    /// The size of this member's files plus the free space.
+    disk_bytes: Option<u64>,
     /// The newest map that this lane was given.
     map: Option<Arc<Map>>,
     /// Terms and votes of removed replicas.
@@ -188,6 +191,7 @@ impl<S: State> Lane<S> {
             has_backlog: false,
             waiting_chunks: WaitingChunks::default(),
             disk: (DiskState::default(), u64::MAX),
+            disk_bytes: None,
             map: None,
             tombstones: BTreeMap::new(),
             evicted: false,
@@ -334,29 +338,6 @@ impl<S: State> Lane<S> {
         {
             self.mark(GroupId::MAP);
         }
-    }
-
-    /// Reports the state of the groups that this lane leads to the map group. With `only`, reports just those groups,
-    /// and sends nothing if it leads none of them.
-    fn report(&mut self, now: Instant, only: Option<&[GroupId]>) -> Result<(), Error> {
-        let Some(map) = self.map.clone() else { return Ok(()) };
-        let can_report = |replica: &Replica| replica.leads() && replica.is_established();
-        let is_selected =
-            |replica: &&Replica| can_report(replica) && only.is_none_or(|groups| groups.contains(&replica.group()));
-        let groups: Vec<_> = self.replicas().filter(is_selected).map(|replica| replica.report(now)).collect();
-        if only.is_some() && groups.is_empty() {
-            return Ok(());
-        }
-        let report = Report { epoch: map.epoch, groups };
-        let (me, adding) = (self.settings.member, map.moves.get(&GroupId::MAP).and_then(|moving| moving.add));
-        for to in map.map_voters.iter().copied().chain(adding) {
-            let message = PeerMessage { group: GroupId::MAP, body: Body::Report(report.clone()) };
-            match self.replica_mut(GroupId::MAP) {
-                Some(_) if to == me => self.peer(now, me, message)?,
-                _ => self.round.sends.push((to, message)),
-            }
-        }
-        Ok(())
     }
 
     /// Processes one input. `now` must be read after the input arrived, because reads check the lease against it. After

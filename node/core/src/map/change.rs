@@ -51,6 +51,8 @@ pub enum Reason {
     Remove(String),
     /// The format level has risen.
     Level(u16),
+    /// Two replicas change places, because a disk is nearly full. Only from format level 14.
+    Balance(String),
     /// Moves started or ended. The history merges consecutive changes of this kind.
     Moves {
         started: u32,
@@ -202,6 +204,7 @@ pub(super) fn write_reason(writer: &mut Writer, reason: &Reason) {
         Reason::Drain(message) => text(3, message),
         Reason::Undrain(message) => text(4, message),
         Reason::Remove(message) => text(5, message),
+        Reason::Balance(message) => text(8, message),
         Reason::Moves { started, finished, cancelled, message } => {
             text(6, message);
             writer.u32(*started);
@@ -229,6 +232,7 @@ pub(super) fn read_reason(reader: &mut Reader) -> Result<Reason> {
             Reason::Moves { started, finished, cancelled, message }
         }
         7 => Reason::Level(reader.u16()?),
+        8 => Reason::Balance(reader.text()?),
         id => return Err(reader.unknown(id)),
     })
 }

@@ -317,9 +317,14 @@ fn check_quorums(before: &Map, next: &Map, reports: &Reports, now: Instant) -> R
 
 /// Recomputes the target assignment and redirects the moves in progress toward it.
 pub fn retarget(map: &mut Map) {
-    let candidates = map.candidates();
     let previous: Vec<Vec<MemberId>> = map.assignments.iter().map(|assignment| assignment.replicas.clone()).collect();
-    let placement = solver::place(&previous, &candidates, map.replication_factor);
+    retarget_from(map, &previous);
+}
+
+/// Like [`retarget`], but stays as close as possible to these replicas of each partition.
+pub(super) fn retarget_from(map: &mut Map, previous: &[Vec<MemberId>]) {
+    let candidates = map.candidates();
+    let placement = solver::place(previous, &candidates, map.replication_factor);
     map.targets.clear();
     let targets = placement.replicas.into_iter().zip(placement.leaders);
     for (partition, (replicas, leader)) in (0..).map(PartitionId).zip(targets) {

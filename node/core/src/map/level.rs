@@ -24,6 +24,7 @@
 //! | 11 | third rules of partitions: outcomes of transactions with generated names share records; finish steps in the entries of other commands |
 //! | 12 | [keyspaces](crate::partition::keyspace) |
 //! | 13 | fourth rules of partitions: a full keyspace accepts puts that don't enlarge it |
+//! | 14 | imports of keyspaces; rules for keyspaces that clients select by name; disks in reports, and [exchanges of replicas](super::balance) |
 
 pub use super::codec::SUPPORTED;
 

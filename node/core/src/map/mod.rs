@@ -16,10 +16,11 @@
 //!
 //! # Invariants
 //!
-//! - `command`, `planner` and `plan` read only the map and the reports that are passed to them.
+//! - `command`, `planner`, `balance` and `plan` read only the map and the reports that are passed to them.
 //! - A report alone never removes a replica. Only a committed map does.
 //! - A report from an epoch before a move never ends that move.
 
+pub mod balance;
 pub mod change;
 mod codec;
 pub mod command;

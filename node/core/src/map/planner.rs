@@ -1,7 +1,7 @@
 //! Schedules moves: records those that have ended and starts new ones. It is a pure function from the map and the
 //! reports to the next map.
 //!
-//! The planner never chooses where replicas go ([`super::command::retarget`] does), and never changes more than one
+//! The planner never chooses where replicas go ([`super::command::retarget`] and [`super::balance`] do), and never changes more than one
 //! voter of a group at a time. It leaves a settled map unchanged.
 
 use std::collections::BTreeMap;
@@ -327,7 +327,7 @@ mod tests {
                 let (behind, bytes, sent) = (Vec::new(), 0, None);
                 super::super::GroupReport { group, term: 2, configuration, behind, bytes, sent }
             });
-            reports.take(now, member.id, Report { epoch: map.epoch, groups: groups.collect() });
+            reports.take(now, member.id, Report { epoch: map.epoch, groups: groups.collect(), usage: None });
         }
         reports
     }
@@ -372,7 +372,7 @@ mod tests {
         let (leader, mut report) =
             reports.group(now, degraded.group()).map(|(id, report)| (id, report.clone())).unwrap();
         report.behind = vec![id(1)];
-        reports.take(now, leader, Report { epoch: map.epoch, groups: vec![report] });
+        reports.take(now, leader, Report { epoch: map.epoch, groups: vec![report], usage: None });
         assert_eq!(groups_by_urgency(&map, &reports, now)[..2], [degraded.group(), GroupId::MAP]);
     }
 
@@ -429,7 +429,7 @@ mod tests {
                 let mut reports = idle_reports(&map, Instant(0));
                 let (_, mut report) = reports.group(Instant(0), group).map(|(id, it)| (id, it.clone())).unwrap();
                 (report.behind, report.term) = (vec![silent], 3);
-                reports.take(Instant(0), kept, Report { epoch: map.epoch, groups: vec![report] });
+                reports.take(Instant(0), kept, Report { epoch: map.epoch, groups: vec![report], usage: None });
                 let (planned, _) = next(&map, &reports, Instant(0)).unwrap();
                 assert_eq!(planned.moves[&group].remove, Some(silent), "the other two remain a quorum");
             }
@@ -448,7 +448,7 @@ mod tests {
             let mut reports = idle_reports(map, Instant(0));
             let mut report = reports.group(Instant(0), group).unwrap().1.clone();
             (report.behind, report.term, report.configuration.epoch) = (vec![silent], 3, epoch);
-            reports.take(Instant(0), kept, Report { epoch: map.epoch, groups: vec![report] });
+            reports.take(Instant(0), kept, Report { epoch: map.epoch, groups: vec![report], usage: None });
             reports
         };
         let (mut cancelled, reason) = next(&planned, &report(&planned, 1), Instant(0)).unwrap();

@@ -13,6 +13,8 @@ use crate::codec::{Reader, Result, Writer};
 
 /// Format level from which a store can have a policy.
 pub const POLICY_LEVEL: u16 = 5;
+/// The format level from which clients can select a keyspace by its name, and certificates can belong to a keyspace.
+pub const NAMED_KEYSPACE_LEVEL: u16 = 14;
 /// Version of the encoding.
 const FORMAT: u8 = 1;
 

@@ -28,6 +28,31 @@ pub struct Report {
     pub epoch: u64,
     /// All groups that the lane leads, or only those that changed.
     pub groups: Vec<GroupReport>,
+    /// Only from format level 14.
+    pub usage: Option<Usage>,
+}
+
+/// The sizes that decide whether replicas must leave a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Usage {
+    /// `None` if the system does not report it.
+    pub disk: Option<Disk>,
+    /// The size of the keyspaces in those groups of the report that have some.
+    pub keyspace_bytes: Vec<(GroupId, u64)>,
+}
+
+/// The space that a member can use. Files of other programs are not included.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Disk {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
+impl Disk {
+    /// Returns a number from 0 to 1.
+    pub fn used_share(self) -> f64 {
+        1.0 - self.free_bytes.min(self.total_bytes) as f64 / self.total_bytes.max(1) as f64
+    }
 }
 
 /// The state of a group, as seen by its leader.
@@ -63,6 +88,8 @@ pub struct Reports {
     every: Duration,
     members: BTreeMap<MemberId, (Instant, u64)>,
     groups: BTreeMap<GroupId, (Instant, MemberId, GroupReport)>,
+    disks: BTreeMap<MemberId, Disk>,
+    keyspace_bytes: BTreeMap<GroupId, u64>,
     rate: Rate,
     /// Whether the planner has new input.
     has_updates: bool,
@@ -92,12 +119,19 @@ impl Reports {
         let (heard, epoch) = self.members.entry(from).or_insert((now, 0));
         (*heard, *epoch) = (now, report.epoch.max(*epoch));
         self.has_updates = true;
+        let (disk, sizes) = report.usage.map(|usage| (usage.disk, usage.keyspace_bytes)).unwrap_or_default();
+        let sizes = BTreeMap::from_iter(sizes);
+        self.disks.extend(disk.filter(|disk| disk.total_bytes > 0).map(|disk| (from, disk)));
         for report in report.groups.into_iter().filter(|report| report.group.0 <= MAX_PARTITIONS) {
             let known = self.groups.get(&report.group);
             let age = |report: &GroupReport| (report.term, report.configuration.epoch);
             if known.is_none_or(|(_, _, known)| age(known) <= age(&report)) {
                 let bytes = known.map_or(0, |(_, _, known)| report.moved_since(known));
                 self.rate.count(now, bytes);
+                match sizes.get(&report.group) {
+                    Some(bytes) => self.keyspace_bytes.insert(report.group, *bytes),
+                    None => self.keyspace_bytes.remove(&report.group),
+                };
                 self.groups.insert(report.group, (now, from, report));
             }
         }
@@ -151,6 +185,26 @@ impl Reports {
         Some(voters.iter().copied().filter(|id| !report.behind.contains(id)).collect())
     }
 
+    /// Returns the disk of a member that has reported recently.
+    pub fn disk(&self, now: Instant, member: MemberId) -> Option<Disk> {
+        self.disks.get(&member).copied().filter(|_| self.is_reachable(now, member))
+    }
+
+    /// Returns whether the last report of any group had keyspaces.
+    pub fn has_keyspaces(&self) -> bool {
+        !self.keyspace_bytes.is_empty()
+    }
+
+    /// Returns the size of the keyspaces in the last report of a group.
+    pub fn keyspace_bytes(&self, group: GroupId) -> u64 {
+        self.keyspace_bytes.get(&group).copied().unwrap_or_default()
+    }
+
+    /// Returns the time between two reports of a lane.
+    pub fn interval(&self) -> Duration {
+        self.every
+    }
+
     /// Returns the recent rate of snapshot transfers.
     pub fn bytes_per_second(&self) -> u64 {
         self.rate.per_second
@@ -172,7 +226,7 @@ impl Rate {
     }
 }
 
-/// Writes a report.
+/// Writes a report without its usage.
 pub fn write_report(writer: &mut Writer, report: &Report) {
     writer.u64(report.epoch);
     writer.list(&report.groups, |writer, group| {
@@ -185,7 +239,7 @@ pub fn write_report(writer: &mut Writer, report: &Report) {
     });
 }
 
-/// Reads a report.
+/// Reads a report without its usage.
 pub fn read_report(reader: &mut Reader) -> Result<Report> {
     Ok(Report {
         epoch: reader.u64()?,
@@ -199,6 +253,27 @@ pub fn read_report(reader: &mut Reader) -> Result<Report> {
                 sent: reader.option(Reader::u64)?,
             })
         })?,
+        usage: None,
+    })
+}
+
+/// Writes the usage of a report.
+pub fn write_usage(writer: &mut Writer, usage: &Usage) {
+    writer.option(usage.disk, |writer, disk| {
+        writer.u64(disk.free_bytes);
+        writer.u64(disk.total_bytes);
+    });
+    writer.list(&usage.keyspace_bytes, |writer, (group, bytes)| {
+        writer.u32(group.0);
+        writer.u64(*bytes);
+    });
+}
+
+/// Reads the usage of a report.
+pub fn read_usage(reader: &mut Reader) -> Result<Usage> {
+    Ok(Usage {
+        disk: reader.option(|reader| Ok(Disk { free_bytes: reader.u64()?, total_bytes: reader.u64()? }))?,
+        keyspace_bytes: reader.list(|reader| Ok((GroupId(reader.u32()?), reader.u64()?)))?,
     })
 }
 
@@ -215,7 +290,7 @@ mod tests {
             let group =
                 GroupReport { group: GroupId(1), term: 2, configuration, behind: Vec::new(), bytes: 8000, sent };
             let now = Instant::default() + Duration::from_secs(second);
-            reports.take(now, MemberId::new(1).unwrap(), Report { epoch: 1, groups: vec![group] });
+            reports.take(now, MemberId::new(1).unwrap(), Report { epoch: 1, groups: vec![group], usage: None });
             reports.bytes_per_second()
         };
         assert_eq!(report(1, &[1, 2, 3], None), 0);

@@ -278,6 +278,11 @@ impl Replica {
         }
     }
 
+    /// Returns the size of the group's keyspaces, with their histories.
+    pub fn keyspace_bytes(&self) -> u64 {
+        if let Machine::Partition(partition) = &self.machine { partition.keyspace_bytes() } else { 0 }
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
         let state = self.conf_state();
         let outgoing = state.voters_outgoing.iter().filter(|id| !state.voters.contains(id));

@@ -4,6 +4,7 @@
 //!  command ──▶ MapLeader::waiting ▶ map::command::next ──┐
 //!                                                      ├─▶ Change ─▶ entry ─▶ applied ─▶ reply
 //!  reports ──▶ MapLeader::reports ▶ map::planner::next ──┤     (the next change starts from its result)
+//!                      └─────────▶ Balancer::next ──────┤
 //!  links ────▶ supported levels ▶ map::level::next ────┘
 //! ```
 //!
@@ -129,6 +130,7 @@ impl Replica {
             self.propose_change(&map, &next, reason);
         } else if self.map_leader.reports.take_news()
             && let Some((next, reason)) = planner::next(&map, &self.map_leader.reports, now)
+                .or_else(|| self.map_leader.balancer.next(&map, &self.map_leader.reports, now))
         {
             self.propose_change(&map, &next, reason);
         }

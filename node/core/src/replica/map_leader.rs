@@ -2,6 +2,7 @@
 
 use annulus_types::id::RequestId;
 
+use crate::map::balance::Balancer;
 use crate::map::command::Intent;
 use crate::map::level::MemberLevels;
 use crate::map::report::Reports;
@@ -11,6 +12,7 @@ use crate::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct MapLeader {
     pub(super) reports: Reports,
+    pub(super) balancer: Balancer,
     /// A command that waits until the current change is applied.
     pub(super) waiting: Option<Waiting>,
     /// Index of the latest proposed change.

@@ -170,7 +170,7 @@ fn report() -> impl Strategy<Value = Report> {
         bytes: term,
         sent: Some(term),
     });
-    (number(), vec(group, 0..3)).prop_map(|(epoch, groups)| Report { epoch, groups })
+    (number(), vec(group, 0..3)).prop_map(|(epoch, groups)| Report { epoch, groups, usage: None })
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -284,7 +284,7 @@ impl Victim {
         next.epoch += 1;
         let mut reports = Reports::new(self.now, self.settings.tick());
         for member in &next.members {
-            reports.take(self.now, member.id, Report { epoch: next.epoch, groups: Vec::new() });
+            reports.take(self.now, member.id, Report { epoch: next.epoch, groups: Vec::new(), usage: None });
         }
         if let Some((planned, _)) = planner::next(&next, &reports, self.now) {
             next = Map { epoch: next.epoch + 1, ..planned };

@@ -1,4 +1,4 @@
-//! The entries and records of keyspaces, as the first builds with format levels 12 and 13 have written them.
+//! The entries and records of keyspaces, as the first builds with format levels 12 to 14 have written them.
 
 use std::cmp::Ordering;
 
@@ -79,6 +79,14 @@ fn an_entry_with_the_fourth_rules_is_read() {
     let entry = Entry { clock_ms: 77, rules: Rules::Fourth, command };
     let bytes = Bytes::from_static(include_bytes!("../fixtures/entry-fourth-rules"));
     assert_eq!((entry.encode(), Entry::decode(bytes.clone())), (bytes, Ok(entry)));
+}
+
+/// Added in format level 14.
+#[test]
+fn the_entries_of_an_import_are_read() {
+    let begin = |replaces| Load::Begin { restore: 9, mode: LoadMode::Import { replaces }, settings: SETTINGS };
+    let commands = [false, true].map(|it| partition::Command::Keyspace(Name::DEFAULT, Command::Load(begin(it))));
+    assert_entries(include_bytes!("../fixtures/entries-import"), commands);
 }
 
 /// The fixture is a `list<key:bytes value:bytes>` with a deleted keyspace, the load 3 of `loaded`, and `default` with the id 2:

@@ -1,5 +1,6 @@
 //! The core through its public interface: golden traces, random runs, and stored formats.
 
+mod balance;
 mod codec;
 // The operator's tests also use this model.
 #[path = "../groups/mod.rs"]

@@ -171,7 +171,7 @@ impl Store {
         for (id, known) in &self.known {
             let led = self.map.groups().map(|group| self.groups.report(group)).filter(|(leader, _)| leader == id);
             let groups = led.map(|(_, report)| report).filter(|_| !rng.one_in(4)).collect();
-            self.in_flight.push((*id, Report { epoch: known.epoch, groups }));
+            self.in_flight.push((*id, Report { epoch: known.epoch, groups, usage: None }));
         }
         while !self.in_flight.is_empty() && !rng.one_in(12) {
             let at = rng.below(self.in_flight.len());

@@ -158,20 +158,24 @@ impl Rows<'_> {
             }
             let (earlier, current) = if self.since.is_some() { (other, None) } else { (None, other) };
             let row = match (saved, current) {
-                (Some(saved), _) => self.decode(&key, Some(saved), true)?,
-                (None, Some(current)) => self.decode(&key, Some(current), false)?,
-                (None, None) => self.decode(&key, state.get(table, &content_key(id, self.kind, &[&key]))?, false)?,
+                (Some(saved), _) => self.records.row(self.kind, &key, Some(saved), true)?,
+                (None, Some(current)) => self.records.row(self.kind, &key, Some(current), false)?,
+                (None, None) => {
+                    self.records.row(self.kind, &key, state.get(table, &content_key(id, self.kind, &[&key]))?, false)?
+                }
             };
-            let earlier = self.decode(&key, earlier, true)?;
+            let earlier = self.records.row(self.kind, &key, earlier, true)?;
             page.add((row != earlier).then(|| Entry::Row(row).encode(self.origin)), earlier.bytes());
         }
         Ok(next)
     }
+}
 
+impl Records<'_> {
     /// Decodes a saved or a current record. Without one, the row is a deletion.
-    fn decode(&self, key: &Bytes, record: Option<Bytes>, is_saved: bool) -> Result<Row, Error> {
-        let (record, damaged) = (record.filter(|record| !record.is_empty()), |source| self.records.damaged(source));
-        if self.kind == LEASE {
+    pub(super) fn row(&self, kind: u8, key: &Bytes, record: Option<Bytes>, is_saved: bool) -> Result<Row, Error> {
+        let (record, damaged) = (record.filter(|record| !record.is_empty()), |source| self.damaged(source));
+        if kind == LEASE {
             let lease = take_number(&mut &key[..]).map_err(damaged)?.cast_signed();
             let found = record.as_deref().map(Lease::decode).transpose().map_err(damaged)?;
             return Ok(Row::Lease { lease, ttl_ms: found.map(|found| found.ttl_ms) });
@@ -184,7 +188,7 @@ impl Rows<'_> {
             mod_revision: head.position.revision,
             version: head.version,
             lease: head.lease,
-            value: if is_saved { record.slice_ref(rest) } else { self.records.value(&head)? },
+            value: if is_saved { record.slice_ref(rest) } else { self.value(&head)? },
         };
         Ok(Row::Key { key: key.clone(), state: head.exists().then_some(state) })
     }

@@ -1,8 +1,8 @@
-//! Restores a keyspace. It is loaded under a new id, while the keyspace with the same name still serves.
+//! Restores or imports a keyspace. It is loaded under a new id, while the keyspace with the same name still serves.
 //!
 //! ```text
 //!  Begin ─▶ loading: Rows, Rows, … ──Finish──▶ verified ──at once, or with the store's restore──▶ active
-//!              └─ Cancel, no command for ten minutes, another Begin or a Create of the name ─▶ removed
+//!              └─ Cancel, no command for a long time, another Begin or a Create of the name ─▶ removed
 //! ```
 //!
 //! # Invariants
@@ -32,6 +32,8 @@ use crate::state::State;
 
 /// Time after its last command at which a load is removed, unless it belongs to the restore of the store.
 const LOAD_KEPT_MS: u64 = 10 * 60 * 1000;
+/// The same for an import, which a user continues by hand.
+const IMPORT_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Partition {
     /// Applies a command whose entry has this version.
@@ -78,9 +80,11 @@ impl Partition {
             }
             Load::Begin { .. } | Load::Rows { .. } | Load::Cancel { .. } => {}
         }
-        if loading.mode != LoadMode::Store {
-            loading.deadline_ms = self.meta.clock_ms.saturating_add(LOAD_KEPT_MS);
-        }
+        loading.deadline_ms = match loading.mode {
+            LoadMode::New | LoadMode::Replace => self.meta.clock_ms.saturating_add(LOAD_KEPT_MS),
+            LoadMode::Import { .. } => self.meta.clock_ms.saturating_add(IMPORT_KEPT_MS),
+            LoadMode::Store => loading.deadline_ms,
+        };
         self.keyspaces.edit(id).stage = Stage::Loading(loading);
         (self.has_unwritten, self.next_expiry_ms) = (true, self.next_expiry_ms.min(loading.deadline_ms));
         Ok(Loaded::Loading { id, step: loading.step })
@@ -94,12 +98,18 @@ impl Partition {
         (restore, mode): (u64, LoadMode),
         settings: Settings,
     ) -> Result<u64, Failure> {
-        if let Some((keyspace, loading)) = self.keyspaces.load_of(name)
-            && (loading.restore, loading.mode) == (restore, mode)
-        {
-            return Ok(keyspace.id);
+        let found = self.keyspaces.load_of(name).map(|(keyspace, loading)| (keyspace.id, loading));
+        match (found.filter(|(_, loading)| loading.restore == restore), mode) {
+            // An import also continues with other options, for example with a higher quota.
+            (Some((id, loading @ Loading { mode: LoadMode::Import { .. }, .. })), LoadMode::Import { .. }) => {
+                self.check_replaceable(name, mode)?;
+                let keyspace = self.keyspaces.edit(id);
+                (keyspace.settings, keyspace.stage) = (settings, Stage::Loading(Loading { mode, ..loading }));
+                return Ok(id);
+            }
+            (Some((id, loading)), _) if loading.mode == mode => return Ok(id),
+            _ => self.check_replaceable(name, mode)?,
         }
-        self.check_replaceable(name, mode)?;
         self.claim_name(name)?;
         let stage = Stage::Loading(Loading { restore, mode, step: 0, rows: 0, deadline_ms: u64::MAX });
         self.keyspaces.insert(Keyspace { stage, ..Keyspace::new(version, name, settings, self.meta.clock_ms) }, None);
@@ -117,15 +127,17 @@ impl Partition {
         Ok(())
     }
 
-    /// An open store creates `default` by itself, so that keyspace needs no consent while it is empty.
+    /// An open store creates `default` by itself, and the operator creates the target of an import. So these keyspaces need no
+    /// consent while they are empty.
     fn check_replaceable(&self, name: &Name, mode: LoadMode) -> Result<(), Failure> {
-        let is_used =
-            |keyspace: &Keyspace| *name != Name::DEFAULT || keyspace.content_bytes() > 0 || keyspace.leases > 0;
-        if mode == LoadMode::New && self.keyspaces.get(name).is_some_and(is_used) {
-            Err(Failure::KeyspaceExists)
-        } else {
-            Ok(())
-        }
+        let Some(keyspace) = self.keyspaces.get(name) else { return Ok(()) };
+        let is_empty = keyspace.content_bytes() == 0 && keyspace.leases == 0;
+        let is_replaceable = match mode {
+            LoadMode::New => is_empty && *name == Name::DEFAULT,
+            LoadMode::Import { replaces } => is_empty || replaces,
+            LoadMode::Replace | LoadMode::Store => true,
+        };
+        if is_replaceable { Ok(()) } else { Err(Failure::KeyspaceExists) }
     }
 
     fn cancel_load(&mut self, name: &Name) {

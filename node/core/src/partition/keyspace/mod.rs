@@ -7,7 +7,8 @@
 //! ```
 //!
 //! `plan` evaluates a transaction, and `write` applies it. `read` finds the keys of a view. `compaction` and `lease` do their
-//! work in the `Expire` entries of the partition. `saving`, `export` and `load` serve backups and restores.
+//! work in the `Expire` entries of the partition. `saving`, `export`, `load` and `loaded` serve backups, restores
+//! and imports.
 //!
 //! # Invariants
 //!
@@ -35,6 +36,7 @@ mod editor;
 mod export;
 mod lease;
 mod load;
+mod loaded;
 mod model;
 mod plan;
 mod read;

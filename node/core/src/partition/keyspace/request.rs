@@ -13,6 +13,8 @@ use crate::partition::keyspace::model::{End, KeyRange, LeaseId, Position, View};
 
 /// Format level from which members understand keyspaces.
 pub const KEYSPACE_LEVEL: u16 = 12;
+/// The format level from which a keyspace can be imported.
+pub const IMPORT_LEVEL: u16 = 14;
 /// Maximum number of leases in one [`Command::KeepAlive`].
 pub const MAX_KEPT_ALIVE: usize = 1024;
 
@@ -71,6 +73,11 @@ pub enum LoadMode {
     Replace,
     /// The load replaces it when the restore of the store finishes.
     Store,
+    /// The load waits a day for its next command. Without `replaces`, it fails if that keyspace has keys or leases. Only from
+    /// [`IMPORT_LEVEL`].
+    Import {
+        replaces: bool,
+    },
 }
 
 /// A request that changes nothing.
@@ -90,6 +97,9 @@ pub enum Read {
     Lease { lease: LeaseId, keys_from: Option<Bytes> },
     /// Returns `Output::Leases`, ordered as unsigned numbers. The first page starts at 0.
     Leases { from: LeaseId },
+    /// Returns `Output::Rows` with a page of the load that has this id. The first page starts at no bytes. Only from
+    /// [`IMPORT_LEVEL`].
+    Loaded { id: u64, from: Bytes },
 }
 
 /// A transaction. A single range, put or delete is a transaction without comparisons.

@@ -1,6 +1,7 @@
 //! The responses of a keyspace. Each has a limited size, and the caller reads the rest of a large result from its view.
 
 use annulus_types::keyspace::{Name, Settings};
+use annulus_types::keyspace_record::Row;
 use bytes::Bytes;
 
 use crate::partition::keyspace::model::{Event, Item, LeaseId, Position, View};
@@ -56,6 +57,10 @@ pub enum Output {
     },
     Changes(Changes),
     Load(Loaded),
+    Rows {
+        rows: Vec<Row>,
+        next: Option<Bytes>,
+    },
 }
 
 /// The state of a load.

@@ -51,6 +51,9 @@ impl Partition {
 
     /// Serves a read at this partition clock.
     pub fn read_keyspace(&self, state: &dyn State, name: &Name, read: &Read, clock_ms: u64) -> Result<Response, Error> {
+        if let Read::Loaded { id, from } = read {
+            return self.loaded_rows(state, name, *id, from);
+        }
         self.respond(state, name, |records, keyspace| {
             if let Read::Page(view, _) | Read::Values(view, _) | Read::Await(view) = read {
                 check_view(keyspace, view, !matches!(read, Read::Await(_)))?;
@@ -78,6 +81,7 @@ impl Partition {
                     Output::Lease { ttl_ms: lease.ttl_ms, remaining_ms: remaining_ms.min(lease.ttl_ms), keys, next }
                 }
                 Read::Leases { from } => records.leases(*from).map(|(leases, next)| Output::Leases { leases, next })?,
+                Read::Loaded { .. } => unreachable!("a load is not an active keyspace"),
             })
         })
     }

@@ -161,3 +161,32 @@ fn a_cancelled_restore_keeps_the_keyspaces_from_before() {
     store.pass(0);
     assert_eq!((progress.stage, bytes, store.content(), store.stored_records()), (Stage::None, 0, before, 2));
 }
+
+#[test]
+fn an_import_replaces_only_an_empty_keyspace_without_consent() {
+    let (mut store, rows) = (Store::with(&["a"]), [row(1, 1, 0)]);
+    let id = store.begin_with("a", LoadMode::Import { replaces: false }, &rows);
+    store.put("a", 9, 1, 0).unwrap();
+    assert_eq!(store.finish("a", id, &rows), Err(Failure::KeyspaceExists));
+    assert_eq!(store.load("a", begin(RESTORE, LoadMode::Import { replaces: false })), Err(Failure::KeyspaceExists));
+    let continued = store.load("a", begin(RESTORE, LoadMode::Import { replaces: true }));
+    assert_eq!(continued, Ok(Loaded::Loading { id, step: 0 }));
+    assert_eq!(store.finish("a", id, &rows), Ok(Loaded::Serving));
+    assert_eq!(store.rows("a"), rows);
+}
+
+#[test]
+fn an_interrupted_import_is_readable_for_a_day() {
+    let mut store = Store::with(&[]);
+    let rows = Vec::from_iter((0..1100).map(|number| row(number, 1, 5)).chain([LEASE]));
+    let id = store.begin_with("a", LoadMode::Import { replaces: false }, &rows);
+    store.pass(23 * 3_600_000);
+    let (mut found, mut pages, mut from) = (Vec::new(), 0, Some(bytes::Bytes::new()));
+    while let Some(start) = from {
+        let Output::Rows { rows, next } = store.read("a", Read::Loaded { id, from: start }) else { panic!("no rows") };
+        (found, pages, from) = ([found, rows].concat(), pages + 1, next);
+    }
+    assert_eq!((tally(&found), pages), (tally(&rows), 3));
+    store.pass(2 * 3_600_000);
+    assert_eq!(store.finish("a", id, &rows), Ok(Loaded::Gone));
+}

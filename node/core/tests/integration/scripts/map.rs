@@ -129,7 +129,7 @@ impl Store {
     }
 
     fn receive_report(&mut self, from: MemberId, epoch: u64, groups: Vec<GroupReport>) {
-        self.reports.take(self.now, from, Report { epoch, groups });
+        self.reports.take(self.now, from, Report { epoch, groups, usage: None });
     }
 
     fn receive_all_reports(&mut self) {

@@ -435,6 +435,7 @@ pub fn reason(reason: &Reason) -> String {
         Reason::Drain(name) => format!("drain {name}"),
         Reason::Undrain(name) => format!("undrain {name}"),
         Reason::Remove(name) => format!("remove {name}"),
+        Reason::Balance(message) => format!("balance: {message}"),
         Reason::Level(level) => format!("format level {level}"),
         Reason::Moves { started, finished, cancelled, message } => {
             let detail = if message.is_empty() { String::new() } else { format!(", {message}") };

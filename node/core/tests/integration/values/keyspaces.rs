@@ -109,7 +109,8 @@ fn load() -> BoxedStrategy<Load> {
     });
     let of_lease = (lease(), option::of(number())).prop_map(|(lease, ttl_ms)| Row::Lease { lease, ttl_ms });
     let row = prop_oneof![of_lease, (key(), option::of(state)).prop_map(|(key, state)| Row::Key { key, state })];
-    let mode = select(&[LoadMode::New, LoadMode::Replace, LoadMode::Store][..]);
+    let imports = vec![LoadMode::Import { replaces: false }, LoadMode::Import { replaces: true }];
+    let mode = select([[LoadMode::New, LoadMode::Replace, LoadMode::Store].into(), imports].concat());
     let tally = prop_oneof![Just(Tally::default()), super::checks::tally()];
     prop_oneof![
         (number(), mode, settings()).prop_map(|(restore, mode, settings)| Load::Begin { restore, mode, settings }),
@@ -146,6 +147,7 @@ fn read() -> BoxedStrategy<Read> {
         view().prop_map(Read::Await),
         (lease(), option::of(key())).prop_map(|(lease, keys_from)| Read::Lease { lease, keys_from }),
         lease().prop_map(|from| Read::Leases { from }),
+        (number(), key()).prop_map(|(id, from)| Read::Loaded { id, from }),
     ]
     .boxed()
 }

@@ -18,6 +18,7 @@ use annulus_core::map::history::Event;
 use annulus_core::map::level::SUPPORTED;
 use annulus_core::map::plan::{Gate, GateKind, MemberStatus, Plan, Planned, Step as PlanStep};
 use annulus_core::map::policy;
+use annulus_core::map::report::{Disk, Usage};
 use annulus_core::map::{
     self, Assignment, Command as MapCommand, Desired, GroupReport, Intent, Map, Member, MemberState, Move, Reason,
     Report,
@@ -455,7 +456,10 @@ pub fn report() -> impl Strategy<Value = Report> {
         bytes,
         sent,
     });
-    (any::<u64>(), vec(group, 0..4)).prop_map(|(epoch, groups)| Report { epoch, groups })
+    let disk = any::<[u64; 2]>().prop_map(|[free_bytes, total_bytes]| Disk { free_bytes, total_bytes });
+    let usage = (option::of(disk), vec((any::<u32>().prop_map(GroupId), any::<u64>()), 0..3));
+    let usage = option::of(usage.prop_map(|(disk, keyspace_bytes)| Usage { disk, keyspace_bytes }));
+    (any::<u64>(), vec(group, 0..4), usage).prop_map(|(epoch, groups, usage)| Report { epoch, groups, usage })
 }
 
 fn text() -> impl Strategy<Value = String> {
@@ -545,6 +549,7 @@ fn reason() -> impl Strategy<Value = Reason> {
         text().prop_map(Reason::Members),
         text().prop_map(Reason::Drain),
         text().prop_map(Reason::Undrain),
+        text().prop_map(Reason::Balance),
         text().prop_map(Reason::Remove),
         (any::<(u32, u32, u32)>(), text()).prop_map(|((started, finished, cancelled), message)| Reason::Moves {
             started,

@@ -13,6 +13,8 @@ pub(crate) fn write_mode(writer: &mut Writer, mode: LoadMode) {
         LoadMode::New => 1,
         LoadMode::Replace => 2,
         LoadMode::Store => 3,
+        LoadMode::Import { replaces: false } => 4,
+        LoadMode::Import { replaces: true } => 5,
     });
 }
 
@@ -21,6 +23,8 @@ pub(crate) fn read_mode(reader: &mut Reader) -> Result<LoadMode> {
         1 => LoadMode::New,
         2 => LoadMode::Replace,
         3 => LoadMode::Store,
+        4 => LoadMode::Import { replaces: false },
+        5 => LoadMode::Import { replaces: true },
         id => return Err(reader.unknown(id)),
     })
 }
@@ -62,7 +66,7 @@ pub(super) fn read_load(reader: &mut Reader) -> Result<Load> {
     })
 }
 
-fn write_row(writer: &mut Writer, row: &Row) {
+pub(super) fn write_row(writer: &mut Writer, row: &Row) {
     match row {
         Row::Lease { lease, ttl_ms } => {
             writer.u8(1);
@@ -83,7 +87,7 @@ fn write_row(writer: &mut Writer, row: &Row) {
     }
 }
 
-fn read_row(reader: &mut Reader) -> Result<Row> {
+pub(super) fn read_row(reader: &mut Reader) -> Result<Row> {
     let state = |reader: &mut Reader| {
         let (create_revision, mod_revision, version) = (reader.u64()?, reader.u64()?, reader.u64()?);
         Ok(KeyState { create_revision, mod_revision, version, lease: read_lease(reader)?, value: reader.bytes()? })

@@ -150,6 +150,11 @@ fn write_read(writer: &mut Writer, read: &Read) {
             writer.u8(7);
             write_lease(writer, *from);
         }
+        Read::Loaded { id, from } => {
+            writer.u8(8);
+            writer.u64(*id);
+            writer.bytes(from);
+        }
     }
 }
 
@@ -162,6 +167,7 @@ fn read_read(reader: &mut Reader) -> Result<Read> {
         5 => Read::Await(read_view(reader)?),
         6 => Read::Lease { lease: read_lease(reader)?, keys_from: reader.option(Reader::bytes)? },
         7 => Read::Leases { from: read_lease(reader)? },
+        8 => Read::Loaded { id: reader.u64()?, from: reader.bytes()? },
         id => return Err(reader.unknown(id)),
     })
 }

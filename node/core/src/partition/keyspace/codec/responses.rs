@@ -5,7 +5,7 @@ use crate::partition::keyspace::codec::fields::{
     read_head, read_lease, read_name, read_position, read_settings, read_view, write_head, write_lease, write_position,
     write_settings, write_view,
 };
-use crate::partition::keyspace::codec::loads::{read_loaded, write_loaded};
+use crate::partition::keyspace::codec::loads::{read_loaded, read_row, write_loaded, write_row};
 use crate::partition::keyspace::model::{Event, Item};
 use crate::partition::keyspace::response::{
     ActionResult, Changes, Failure, Header, Outcome, Output, Page, Response, Status,
@@ -106,6 +106,11 @@ fn write_output(writer: &mut Writer, output: &Output) {
             writer.u8(11);
             write_loaded(writer, *loaded);
         }
+        Output::Rows { rows, next } => {
+            writer.u8(12);
+            writer.list(rows, write_row);
+            writer.option(next.as_deref(), Writer::bytes);
+        }
     }
 }
 
@@ -136,6 +141,7 @@ fn read_output(reader: &mut Reader) -> Result<Output> {
             is_current: reader.bool()?,
         }),
         11 => Output::Load(read_loaded(reader)?),
+        12 => Output::Rows { rows: reader.list(read_row)?, next: reader.option(Reader::bytes)? },
         id => return Err(reader.unknown(id)),
     })
 }
