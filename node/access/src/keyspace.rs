@@ -1,4 +1,5 @@
-//! Access rules for keyspaces. The etcd protocol has no field for a keyspace, so the subject selects it.
+//! Access rules for keyspaces. The etcd protocol has no field for a keyspace, so the subject selects it, or a
+//! header that the sidecar adds.
 //!
 //! # Why these rules are not in [`Policy`]
 //!
@@ -14,6 +15,10 @@ use serde::{Deserialize, Serialize};
 use crate::policy::{Invalid, Policy, check_rule_name};
 use crate::rule::{Can, Subject, validate_subjects};
 
+/// Start of the name of a user that can have a keyspace, and no other right. No token can have such a name, and an open store
+/// does not give it the keyspace `default`. So its certificate stops working with its rule.
+pub const KEYSPACE_USER_PREFIX: &str = "system:keyspace:";
+
 /// Rules by their names. A rule in [`Policy::rules`] with the same name is another part of the same rule.
 pub type KeyspaceRules = BTreeMap<String, KeyspaceRule>;
 
@@ -28,6 +33,10 @@ pub struct KeyspaceRule {
     pub keyspace: String,
     /// `Read`, or `Read` and `Write`.
     pub can: Vec<Can>,
+    /// ServiceAccounts that get the keyspace only if a request names it. They can have several such keyspaces. An item with
+    /// only a namespace matches all its ServiceAccounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_request: Vec<Subject>,
 }
 
 /// A [`VersionedPolicy`](crate::VersionedPolicy) with the rules for keyspaces.
@@ -45,7 +54,12 @@ pub struct FullPolicy {
 impl KeyspaceRule {
     /// Creates a rule without checking it.
     pub fn new(subjects: Vec<Subject>, keyspace: impl Into<String>, can: &[Can]) -> Self {
-        Self { subjects, keyspace: keyspace.into(), can: can.to_vec() }
+        Self { subjects, keyspace: keyspace.into(), can: can.to_vec(), on_request: Vec::new() }
+    }
+
+    /// Whether members need format level 14 for this rule.
+    pub fn needs_named_keyspaces(&self) -> bool {
+        !self.on_request.is_empty() || self.subjects.iter().any(is_keyspace_user)
     }
 
     /// Returns the first validation error.
@@ -53,13 +67,27 @@ impl KeyspaceRule {
         if self.subjects.is_empty() {
             return Err("`subjects` must have at least one item".to_owned());
         }
-        validate_subjects(&self.subjects)?;
+        let ordinary = |subject: &Subject| match subject.user.as_deref().filter(|_| is_keyspace_user(subject)) {
+            Some(user) => Subject { user: Some(user[KEYSPACE_USER_PREFIX.len()..].to_owned()), ..subject.clone() },
+            None => subject.clone(),
+        };
+        validate_subjects(&Vec::from_iter(self.subjects.iter().map(ordinary)))?;
+        for (index, subject) in self.on_request.iter().enumerate() {
+            let service_account = subject.service_account.clone().or_else(|| Some("any".to_owned()));
+            validate_subjects(&[Subject { service_account, ..subject.clone() }]).map_err(|_| {
+                format!("on_request[{index}]: it must have a valid `namespace`, and can have a `serviceAccount`")
+            })?;
+        }
         self.keyspace.parse::<Name>().map_err(|error| error.to_string())?;
         match self.can[..] {
             [Can::Read] | [Can::Read, Can::Write] | [Can::Write, Can::Read] => Ok(()),
             _ => Err("the rights on a keyspace must be [read] or [read, write]".to_owned()),
         }
     }
+}
+
+fn is_keyspace_user(subject: &Subject) -> bool {
+    subject.user.as_ref().is_some_and(|user| user.starts_with(KEYSPACE_USER_PREFIX))
 }
 
 impl FullPolicy {

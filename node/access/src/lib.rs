@@ -15,7 +15,7 @@ mod settings;
 #[cfg(feature = "verify")]
 mod verify;
 
-pub use keyspace::{FullPolicy, KeyspaceRule, KeyspaceRules};
+pub use keyspace::{FullPolicy, KEYSPACE_USER_PREFIX, KeyspaceRule, KeyspaceRules};
 pub use policy::{Invalid, Jwk, MAX_POLICY_BYTES, MIN_TOKEN_BYTES, Policy, ServiceAccounts, Token, VersionedPolicy};
 pub use rights::{Rights, RuleIndex};
 pub use rule::{Can, Grant, Rule, Subject, check_user_name};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use crate::keyspace::KeyspaceRule;
-use crate::rule::{Can, Grant, Rule};
+use crate::rule::{Can, Grant, Rule, SERVICE_ACCOUNT_PREFIX};
 
 /// Everything that one subject may do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -80,6 +80,9 @@ impl Rights {
 #[derive(Debug, Default)]
 pub struct RuleIndex {
     subjects: HashMap<String, SubjectRules>,
+    /// For each keyspace, the subjects that may name it, and whether they may write. A name that ends after its namespace
+    /// matches all ServiceAccounts there.
+    on_request: HashMap<String, HashMap<String, bool>>,
 }
 
 #[derive(Debug, Default)]
@@ -102,12 +105,16 @@ impl RuleIndex {
                 }
             }
         }
-        Self { subjects }
+        Self { subjects, on_request: HashMap::new() }
     }
 
     /// Adds valid rules for keyspaces.
     pub fn with_keyspaces<'a>(mut self, rules: impl IntoIterator<Item = &'a KeyspaceRule>) -> Self {
         for rule in rules {
+            for subject in &rule.on_request {
+                let subjects = self.on_request.entry(rule.keyspace.clone()).or_default();
+                *subjects.entry(subject.to_string()).or_default() |= rule.can.contains(&Can::Write);
+            }
             for subject in &rule.subjects {
                 let own = self.subjects.entry(subject.to_string()).or_default();
                 own.rights.take();
@@ -117,6 +124,17 @@ impl RuleIndex {
             }
         }
         self
+    }
+
+    /// Whether [`KeyspaceRule::on_request`] gives a subject this right on a keyspace.
+    pub fn allows_on_request(&self, subject: &str, keyspace: &str, can: Can) -> bool {
+        let Some((subjects, account)) = self.on_request.get(keyspace).zip(subject.strip_prefix(SERVICE_ACCOUNT_PREFIX))
+        else {
+            return false;
+        };
+        let namespace = account.find(':').map(|end| &subject[..=SERVICE_ACCOUNT_PREFIX.len() + end]);
+        let mut found = [Some(subject), namespace].into_iter().filter_map(|name| subjects.get(name?));
+        found.any(|may_write| can == Can::Read || (can == Can::Write && *may_write))
     }
 
     /// The rights of the subject with this name.

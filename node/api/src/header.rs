@@ -32,6 +32,8 @@ pub const NEXT: HeaderName = HeaderName::from_static("annulus-next");
 pub const TALLY: HeaderName = HeaderName::from_static("annulus-tally");
 /// Response: a sidecar that uses TLS adds it to the ring. Its clients lack its credentials, so they send all requests through it.
 pub const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
+/// Request of the etcd API: the name of the keyspace. The call fails unless a rule gives the caller this one.
+pub const KEYSPACE: HeaderName = HeaderName::from_static("annulus-keyspace");
 /// Preferences of a client (RFC 7240). Older members ignore it, while they reject unknown parameters.
 pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 /// The preference with which an interrupted reset of a watch continues.

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Keyspace {
     pub name: String,
+    /// Changes when the keyspace is restored, imported or created again. Lists and older releases don't have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     /// The partition that stores the whole keyspace.
     pub partition: u32,
     pub revision: u64,

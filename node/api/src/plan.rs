@@ -144,6 +144,7 @@ names! {
         Remove = "remove",
         Moves = "moves",
         FormatLevel = "format-level",
+        Balance = "balance",
     }
 }
 

@@ -338,6 +338,11 @@ routes! {
             &[operation("PUT", Right::Admin), operation("POST", Right::Admin), operation("DELETE", Right::Admin)]
         },
     }
+    /// A page of an unfinished load.
+    AdminLoadedRecords {
+        name: "admin_loaded_records", path: "/admin/v1/restore/keyspaces/{name}/records", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
     /// The end of a restore.
     AdminRestoreFinish {
         name: "admin_restore_finish", path: "/admin/v1/restore/finish", ports: ADMIN, relay: Relay::None,

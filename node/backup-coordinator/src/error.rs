@@ -22,6 +22,8 @@ pub enum Error {
         "the backup has keyspaces, and the store's release has none; upgrade the store first. Nothing was changed."
     )]
     StoreTooOld,
+    #[error("the keyspace has another id, because it was already restored or created again; nothing was changed")]
+    KeyspaceReplaced,
 }
 
 /// Carries an error of the store through a call of the repository, so that the caller receives the original.

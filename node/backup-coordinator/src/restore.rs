@@ -139,6 +139,15 @@ pub async fn run(
     Ok(Restored { point, surprises, bytes, was_finished: false })
 }
 
+/// The keyspace that a restore may replace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replaces {
+    None,
+    Any,
+    /// Only the one with this id.
+    Id(u64),
+}
+
 /// Restores one keyspace into a running store. Returns its new revision, and a surprise that the observer receives too.
 ///
 /// A keyspace with the same name is an error, unless `replaces` is set. It then serves until the new one is complete.
@@ -146,13 +155,19 @@ pub async fn restore_keyspace(
     store: &Store,
     (repository, point): (&Repository, &Point),
     keyspace: Keyspace<'_>,
-    replaces: bool,
+    replaces: Replaces,
     observer: &dyn Observer,
 ) -> Result<(u64, Option<Surprise>), Error> {
     check_support(&store.admin).await?;
-    let mode = if replaces { LoadMode::Replace } else { LoadMode::New };
+    let mode = if replaces == Replaces::None { LoadMode::New } else { LoadMode::Replace };
     let loads = Loads::begin(&store.admin, (rand::random(), mode), [keyspace]).await?;
     let restore = async {
+        // The start of this load has cancelled any earlier one, so that one can't finish after the check.
+        if let Replaces::Id(id) = replaces
+            && store.admin.keyspace(keyspace.into.as_str()).await?.id != Some(id)
+        {
+            return Err(Error::KeyspaceReplaced);
+        }
         loads.send(repository, point, &*observer.start_transfer(keyspace.summary.bytes)).await?;
         let (floor, unrecorded) = reserve_versions(repository, point).await?;
         Ok((loads.finish(floor).await?, unrecorded.inspect(|surprise| observer.notify(Event::Surprise(surprise)))))

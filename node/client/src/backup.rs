@@ -9,7 +9,7 @@ use annulus_types::id::{ClusterId, MomentId};
 use annulus_types::keyspace::Name;
 use annulus_types::record::{self, Record};
 use annulus_types::tally::Tally;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -149,6 +149,10 @@ pub enum LoadMode {
     Replace,
     /// The keyspace is a part of the store's unfinished restore.
     Store,
+    /// The load fails if the keyspace with this name has keys or leases. It is kept for a day without requests.
+    Import,
+    /// Like [`Self::Import`], but any keyspace with this name is replaced.
+    ImportReplace,
 }
 
 /// A keyspace that is being restored.
@@ -229,12 +233,9 @@ impl Admin {
         let RecordsRequest { moment, since, partition, from } = request;
         let path = Route::AdminKeyspaceRecords.path_with(moment);
         let earlier = since.map(|since| format!("&since={since}")).unwrap_or_default();
-        let mut body = self.post_bytes(&format!("{path}?partition={partition}{earlier}"), from.into()).await?;
-        let length = body.try_get_u32_le().map_err(unexpected)? as usize;
-        let from = body.get(..length).and_then(|from| String::from_utf8(from.to_vec()).ok());
-        let from = from.ok_or_else(|| unexpected("the start of the next page is invalid"))?;
-        let next = (length > 0).then_some(RecordsRequest { moment, since, partition, from });
-        Ok((record::decode(body.slice(length..)).map_err(unexpected)?, next))
+        let body = self.post_bytes(&format!("{path}?partition={partition}{earlier}"), from.into()).await?;
+        let (records, next) = record::decode_page(body).map_err(unexpected)?;
+        Ok((records, next.map(|from| RecordsRequest { moment, since, partition, from })))
     }
 
     async fn verified_page(
@@ -318,6 +319,8 @@ impl Admin {
             LoadMode::New => api::LoadMode::New,
             LoadMode::Replace => api::LoadMode::Replace,
             LoadMode::Store => api::LoadMode::Store,
+            LoadMode::Import => api::LoadMode::Import,
+            LoadMode::ImportReplace => api::LoadMode::ImportReplace,
         };
         let body = json(&api::KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms: millis(history) });
         self.repeat(Method::PUT, &load_path(name)?, body).await.map(KeyspaceLoad::from_body)
@@ -327,6 +330,13 @@ impl Admin {
     pub async fn load_keyspace_rows(&self, name: &str, id: u64, step: u64, rows: &[Record]) -> Result<()> {
         let path = format!("{}?keyspace={}&id={id}&step={step}", Route::AdminRestoreKeys.path(), keyspace_name(name)?);
         self.post_bytes(&path, record::encode(rows)).await.map(drop)
+    }
+
+    /// Returns a page of the keys and leases in the load with this id, and the start of the next page. The first page has an
+    /// empty start.
+    pub async fn loaded_keyspace_rows(&self, name: &str, id: u64, from: &str) -> Result<(Vec<Record>, Option<String>)> {
+        let path = format!("{}?id={id}", Route::AdminLoadedRecords.path_with(keyspace_name(name)?));
+        record::decode_page(self.post_bytes(&path, from.to_owned().into()).await?).map_err(unexpected)
     }
 
     /// Verifies a load against the tally of its backup. Except in [`LoadMode::Store`], the keyspace then serves, with a revision

@@ -22,6 +22,9 @@ use crate::verdict::Safety;
 #[non_exhaustive]
 pub struct Keyspace {
     pub name: String,
+    /// Changes when the keyspace is restored, imported or created again. Lists and older releases don't have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     /// The partition that stores the whole keyspace.
     pub partition: u32,
     pub revision: u64,
@@ -71,6 +74,7 @@ impl Keyspace {
     fn from_body(body: api::Keyspace) -> Self {
         Self {
             name: body.name,
+            id: body.id,
             partition: body.partition,
             revision: body.revision,
             compacted_revision: body.compacted_revision,

@@ -3,6 +3,7 @@
 use std::any::TypeId;
 
 use bytes::Bytes;
+use http::HeaderName;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use crate::json::{Json, write_name};
@@ -75,7 +76,14 @@ impl Format {
         }
     }
 
-    /// Encodes the only response of a call.
+    /// Returns the header with which a call requires a leader.
+    pub fn leader_header(self) -> HeaderName {
+        static NAMES: [HeaderName; 2] =
+            [HeaderName::from_static("hasleader"), HeaderName::from_static("grpc-metadata-hasleader")];
+        NAMES[self as usize].clone()
+    }
+
+    /// Encodes a request, or the only response of a call.
     pub fn single(self, message: &dyn Message) -> Bytes {
         if self == Self::Grpc {
             return self.streamed(message);

@@ -23,6 +23,7 @@ mod query;
 mod results;
 mod splitter;
 mod status;
+mod trailers;
 
 #[cfg(test)]
 mod tests;
@@ -36,3 +37,4 @@ pub use query::key_range;
 pub use results::{Parts, Results};
 pub use splitter::Splitter;
 pub use status::{Code, Status};
+pub use trailers::success_trailers;

@@ -22,6 +22,11 @@ macro_rules! methods {
                 [$(concat!("etcd_", $name)),*][self as usize]
             }
 
+            /// Returns the path in gRPC, or an empty one.
+            pub fn grpc_path(self) -> &'static str {
+                [$(concat!($($grpc)?)),*][self as usize]
+            }
+
             fn of_grpc(path: &str) -> Self {
                 match path {
                     $($($grpc => Self::$method,)?)*

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
+const NOT_APPLIED: &str = "nothing was changed";
+const AFTER_WRITE: &str = "the write was accepted, but its result could not be read";
+
 /// The status code of a failed gRPC call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
@@ -25,6 +28,14 @@ pub enum Code {
 }
 
 impl Code {
+    /// Returns the code with this number. One that members never return is `Unknown`.
+    pub(crate) fn of(number: u64) -> Self {
+        use Code::*;
+        let early = [InvalidArgument, DeadlineExceeded, NotFound, PermissionDenied, ResourceExhausted];
+        let late = [FailedPrecondition, OutOfRange, Unimplemented, Internal, Unavailable, Unauthenticated];
+        early.into_iter().chain(late).find(|code| *code as u64 == number).unwrap_or(Unknown)
+    }
+
     /// Returns the HTTP status for JSON, and its name.
     pub fn http(self) -> (u16, &'static str) {
         match self {
@@ -83,6 +94,7 @@ statuses! {
     TIMED_OUT: Unavailable, "etcdserver: request timed out";
     DEADLINE_EXCEEDED: DeadlineExceeded, "context deadline exceeded";
     COMPRESSED: Unimplemented, "Annulus does not accept compressed messages; turn off compression in the client";
+    RESPONSE_TOO_LARGE: ResourceExhausted, "the response exceeds the memory limit of the client";
     UNEXPECTED_OUTPUT: Internal, "the reply does not match the type of the request";
 }
 
@@ -95,6 +107,23 @@ impl Status {
     /// Creates the error for an invalid request.
     pub fn invalid(reason: impl std::fmt::Display) -> Self {
         Self::new(Code::InvalidArgument, format!("{reason}; nothing was changed"))
+    }
+
+    /// Creates the temporary error for a request that was not applied.
+    pub fn not_applied(reason: &str) -> Self {
+        let rest = if reason.contains(NOT_APPLIED) { String::new() } else { format!("; {NOT_APPLIED}") };
+        Self::new(Code::Unavailable, format!("{reason}{rest}"))
+    }
+
+    /// Whether a member that returns this temporary error has not applied the request.
+    pub fn has_no_effect(&self) -> bool {
+        [Self::NO_LEADER, Self::INVALID_TOKEN].contains(self)
+            || self.message.contains(NOT_APPLIED) && !self.message.starts_with(AFTER_WRITE)
+    }
+
+    /// Replaces an error that follows a write, because the client must not conclude that nothing was changed.
+    pub fn after_write(&self) -> Self {
+        Self::new(Code::Unavailable, format!("{AFTER_WRITE} ({self})"))
     }
 
     /// Returns the value of the trailer `grpc-message`.

@@ -4,7 +4,8 @@ use annulus_files::Mistake;
 use annulus_files::yaml::{Documents, Value};
 
 /// The kinds of annulus.dev.
-const KINDS: [&str; 4] = ["StorageAccess", "StorageBackup", "StorageBackupSchedule", "StorageCluster"];
+const KINDS: [&str; 5] =
+    ["StorageAccess", "StorageBackup", "StorageBackupSchedule", "StorageCluster", "StorageKeyspace"];
 
 /// The documents of a file. A list such as `kind: List` is replaced by its items.
 ///

@@ -34,14 +34,28 @@ pub struct Connector {
 
 impl Connector {
     /// Reads the files. They are read again when they change.
-    pub fn new(Options { ca, identity, server_name }: Options) -> Result<Self, Error> {
+    pub fn new(options: Options) -> Result<Self, Error> {
+        Self::with_protocols(options, &[])
+    }
+
+    /// Like [`Self::new`], but offers HTTP/2 in the handshake, as servers for gRPC require.
+    pub fn for_http2(options: Options) -> Result<Self, Error> {
+        Self::with_protocols(options, &["h2"])
+    }
+
+    fn with_protocols(
+        Options { ca, identity, server_name }: Options,
+        protocols: &'static [&str],
+    ) -> Result<Self, Error> {
         let sources = identity.into_iter().flat_map(<[Pem; 2]>::from).chain(ca).collect();
-        let config = Reloading::new(sources, |contents| {
+        let config = Reloading::new(sources, move |contents| {
             let (identity, ca) = match contents {
                 [certificate, key, ca @ ..] => (Some(certificate.with_key(key)?), ca.first()),
                 ca => (None, ca.first()),
             };
-            Ok(client_config(ca.map_or_else(system_roots, |ca| ca.roots())?, identity))
+            let mut config = client_config(ca.map_or_else(system_roots, |ca| ca.roots())?, identity);
+            config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+            Ok(config)
         })?;
         Ok(Self { config: Arc::new(config), server_name })
     }

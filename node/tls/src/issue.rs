@@ -15,6 +15,8 @@ use crate::pem::Pem;
 
 /// A certificate is valid for this long before its creation, because clocks differ.
 pub const BACKDATED_S: i64 = 600;
+/// Maximum number of bridges in one chain. See [`Authority::succeeding`].
+pub const MAX_BRIDGES: u8 = 3;
 
 /// A certificate and its key, both in PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -64,6 +66,20 @@ impl Pair {
         verified().is_some()
     }
 
+    /// The common name of the first certificate.
+    pub fn common_name(&self) -> Option<String> {
+        let (_, pem) = parse_x509_pem(self.certificate.as_bytes()).ok()?;
+        Some(pem.parse_x509().ok()?.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
+    }
+
+    fn signs_authorities(&self) -> bool {
+        let depth = || {
+            let (_, pem) = parse_x509_pem(self.certificate.as_bytes()).ok()?;
+            pem.parse_x509().ok()?.basic_constraints().ok()??.value.path_len_constraint
+        };
+        depth() > Some(0)
+    }
+
     /// The certificate and the key, for [`Options::identity`](crate::Options::identity).
     pub fn to_pem(&self) -> (Pem, Pem) {
         (Pem::Text(self.certificate.clone()), Pem::Text(self.key.clone()))
@@ -73,14 +89,36 @@ impl Pair {
 impl Authority {
     /// A new authority. It can't issue other authorities.
     pub fn new(name: &str, validity: Validity) -> Result<Self, Error> {
+        Self::create(name, validity, 0, None).map(|(authority, _)| authority)
+    }
+
+    /// A new authority that can sign its successors. Also returns its bridge: its own certificate, signed by `previous`. With that
+    /// in a chain, a client that trusts only `previous` accepts the certificates of the new authority.
+    pub fn succeeding(
+        previous: Option<&Self>,
+        name: &str,
+        validity: Validity,
+    ) -> Result<(Self, Option<String>), Error> {
+        Self::create(name, validity, MAX_BRIDGES, previous.filter(|previous| previous.0.signs_authorities()))
+    }
+
+    fn create(
+        name: &str,
+        validity: Validity,
+        depth: u8,
+        previous: Option<&Self>,
+    ) -> Result<(Self, Option<String>), Error> {
         let key = KeyPair::generate()?;
         // Some clients try only one of two authorities with the same name. A common name has at most 64 characters.
         let suffix: String =
             Sha256::digest(key.public_key_raw())[..4].iter().map(|byte| format!("{byte:02x}")).collect();
         let mut parameters = parameters(&format!("{name:.55} {suffix}"), Vec::new(), validity)?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(depth));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        Ok(Self(Pair { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() }))
+        let authority = Self(Pair { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() });
+        parameters.use_authority_key_identifier_extension = true;
+        let bridge = previous.map(|previous| Ok::<_, Error>(parameters.signed_by(&key, &previous.issuer()?)?.pem()));
+        Ok((authority, bridge.transpose()?))
     }
 
     /// A certificate for members that clients reach by these DNS names and IP addresses.
@@ -107,14 +145,17 @@ impl Authority {
         self.sign(parameters(common_name, hosts.to_vec(), validity)?, &[ExtendedKeyUsagePurpose::ServerAuth])
     }
 
-    fn sign(&self, mut parameters: CertificateParams, purposes: &[ExtendedKeyUsagePurpose]) -> Result<Pair, Error> {
+    fn issuer(&self) -> Result<Issuer<'static, KeyPair>, Error> {
         if !self.0.is_matching() {
             return Err(Error(
                 "the key of the CA does not belong to its certificate, or one of them is damaged".to_owned(),
             ));
         }
-        let issuer = Issuer::from_ca_cert_pem(&self.0.certificate, KeyPair::from_pem(&self.0.key)?)?;
-        let key = KeyPair::generate()?;
+        Ok(Issuer::from_ca_cert_pem(&self.0.certificate, KeyPair::from_pem(&self.0.key)?)?)
+    }
+
+    fn sign(&self, mut parameters: CertificateParams, purposes: &[ExtendedKeyUsagePurpose]) -> Result<Pair, Error> {
+        let (issuer, key) = (self.issuer()?, KeyPair::generate()?);
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.use_authority_key_identifier_extension = true;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];

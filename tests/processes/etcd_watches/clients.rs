@@ -26,7 +26,7 @@ pub(super) struct Watches {
 }
 
 /// A stream of JSON responses over HTTP/1.
-pub(super) struct Lines(Received);
+pub(crate) struct Lines(Received);
 
 struct Received {
     body: Incoming,
@@ -130,7 +130,7 @@ impl Lines {
         Self::over(connect(&store.spec(index).client_address).await, None, path, body).await
     }
 
-    pub(super) async fn over(
+    pub(crate) async fn over(
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         token: Option<&str>,
         path: &str,
@@ -145,7 +145,7 @@ impl Lines {
     }
 
     /// Returns the next result, or the text of the error.
-    pub(super) async fn next(&mut self) -> Result<Value, String> {
+    pub(crate) async fn next(&mut self) -> Result<Value, String> {
         let mut searched = 0;
         loop {
             if let Some(at) = self.0.buffer[searched..].iter().position(|byte| *byte == b'\n') {
@@ -158,7 +158,7 @@ impl Lines {
     }
 }
 
-pub(super) async fn connect(address: &str) -> TcpStream {
+pub(crate) async fn connect(address: &str) -> TcpStream {
     let socket = TcpStream::connect(address).await.unwrap();
     socket.set_nodelay(true).unwrap();
     socket

@@ -67,7 +67,7 @@ async fn connect(dev: &Dev, user: Option<&str>) -> Connection {
     Connection::open(&dev.address(0), Some(&tls), None).await.unwrap()
 }
 
-async fn owner(connection: &mut Connection, headers: &str) -> Result<String, String> {
+pub(super) async fn owner(connection: &mut Connection, headers: &str) -> Result<String, String> {
     let response =
         connection.send(&format!("POST /v3/kv/range\n{headers}"), json!({"key": Etcd::encode("owner")})).await;
     if response.status == 200 { Ok(Etcd::decode(&response.json()["kvs"][0]["value"])) } else { Err(response.text()) }

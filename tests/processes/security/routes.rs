@@ -60,6 +60,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::AdminMoment => one("/admin/v1/moments/none", Value::Null),
         Route::AdminRecords => one("/admin/v1/moments/none/records", Value::Null),
         Route::AdminKeyspaceRecords => one("/admin/v1/moments/none/keyspaces", Value::Null),
+        Route::AdminLoadedRecords => one("/admin/v1/restore/keyspaces/NONE/records", Value::Null),
         Route::AdminRestoreKeyspace => one("/admin/v1/restore/keyspaces/NONE", Value::Null),
         Route::AdminMember => one("/admin/v1/members/none", Value::Null),
         Route::AdminDrain => one("/admin/v1/members/none/drain", Value::Null),

@@ -65,3 +65,32 @@ fn an_older_client_can_revoke_a_keyspace_but_not_grant_one() {
         assert_eq!(after.keyspace_rules.unwrap().remove("a"), kept.map(|names| rule(names, "shop", BOTH)));
     }
 }
+
+#[test]
+fn a_service_account_can_name_the_keyspaces_of_its_namespace() {
+    let with = |keyspace, can: &[Can], subject| {
+        let mut rule = KeyspaceRule::new(vec![Subject::user(format!("system:keyspace:{keyspace}"))], keyspace, can);
+        rule.on_request.push(subject);
+        rule
+    };
+    let namespace = Subject { namespace: Some("team".to_owned()), ..Subject::default() };
+    let rules = [
+        with("a", &[Can::Read, Can::Write], namespace),
+        with("b", &[Can::Read], Subject::service_account("team", "app")),
+    ];
+    assert!(rules.iter().all(|rule| rule.validate().is_ok() && rule.needs_named_keyspaces()));
+    assert!(with("c", &[Can::Read], Subject::user("alice")).validate().is_err());
+    let index = RuleIndex::default().with_keyspaces(&rules);
+    let rights = |subject: &str| {
+        [("a", Can::Write), ("b", Can::Read), ("b", Can::Write)]
+            .map(|(name, can)| index.allows_on_request(subject, name, can))
+    };
+    assert_eq!(rights("system:serviceaccount:team:app"), [true, true, false]);
+    assert_eq!(rights("system:serviceaccount:team:other"), [true, false, false]);
+    for stranger in
+        ["system:serviceaccount:team-b:app", "system:serviceaccount:tea:app", "team:app", "system:keyspace:b"]
+    {
+        assert_eq!(rights(stranger), [false; 3], "{stranger}");
+    }
+    assert!(index.rights_of("system:serviceaccount:team:app").is_empty());
+}

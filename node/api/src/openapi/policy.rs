@@ -75,6 +75,11 @@ struct KeyspaceRule {
     /// `read`, or `read` and `write`.
     #[schemars(with = "Vec<Value>", length(min = 1), extend("items" = {"enum": [Can::Read, Can::Write]}))]
     can: Vec<Can>,
+    /// ServiceAccounts that get the keyspace only if a call names it in the header `Annulus-Keyspace`. An item with only a
+    /// namespace matches all its ServiceAccounts. Only from format level 14.
+    #[serde(default)]
+    #[schemars(with = "Vec<Subject>")]
+    on_request: Vec<access::Subject>,
 }
 
 /// All security settings of a store.

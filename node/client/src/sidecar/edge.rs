@@ -1,5 +1,6 @@
 //! The state that all connections and handlers of a sidecar share.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,11 +21,21 @@ pub(super) struct Edge {
     pub(super) metrics: Arc<Metrics>,
     #[cfg(feature = "tls")]
     pub(super) status_tls: Option<annulus_tls::ServerTls>,
+    pub(super) other_metrics: Option<OtherMetrics>,
     /// The time of the last response from a leader.
     reached: Mutex<Option<Instant>>,
     /// Locked while a readiness check of the store is in flight.
     pub(super) probing: tokio::sync::Mutex<()>,
     stopping: watch::Sender<bool>,
+}
+
+/// Writes the metrics of another part of the process.
+pub(super) struct OtherMetrics(pub(super) Box<dyn Fn(&mut String) + Send + Sync>);
+
+impl fmt::Debug for OtherMetrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OtherMetrics")
+    }
 }
 
 impl Edge {
@@ -37,6 +48,7 @@ impl Edge {
             metrics,
             #[cfg(feature = "tls")]
             status_tls: None,
+            other_metrics: None,
             reached,
             probing,
             stopping,

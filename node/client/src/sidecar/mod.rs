@@ -83,7 +83,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::client::Client;
-use edge::Edge;
+use edge::{Edge, OtherMetrics};
 use limits::{Limits, Resources};
 use locks::Locks;
 pub use memory::{MIN_MEMORY, default_memory};
@@ -183,6 +183,11 @@ impl Sidecar {
     #[cfg(feature = "tls")]
     pub fn set_status_tls(&mut self, tls: annulus_tls::ServerTls) {
         Arc::get_mut(&mut self.edge).expect("only `run` shares it").status_tls = Some(tls);
+    }
+
+    /// Adds metrics to `/metrics`. `write` appends them in the text format of OpenMetrics, without its last line.
+    pub fn set_other_metrics(&mut self, write: impl Fn(&mut String) + Send + Sync + 'static) {
+        Arc::get_mut(&mut self.edge).expect("only `run` shares it").other_metrics = Some(OtherMetrics(Box::new(write)));
     }
 
     /// Returns the bound address of the application port.

@@ -91,8 +91,9 @@ async fn read_key(edge: &Edge) -> Result<(), String> {
 
 /// Handles `/metrics`.
 pub(super) fn metrics(edge: &Edge) -> Result<Response, Problem> {
-    let text = edge.metrics.encode(edge.counts());
-    text.map(|text| content(CONTENT_TYPE, Bytes::from(text)))
+    let (mut others, text) = (String::new(), edge.metrics.encode(edge.counts()));
+    edge.other_metrics.iter().for_each(|write| write.0(&mut others));
+    text.map(|text| content(CONTENT_TYPE, Bytes::from(others + &text)))
         .map_err(|_| Problem::new(Kind::Internal, "the metrics could not be written"))
 }
 

@@ -20,7 +20,7 @@
 
 use std::sync::Arc;
 
-use annulus_access::{Can, Rights};
+use annulus_access::{Can, Rights, RuleIndex};
 use annulus_api::route::Right;
 use annulus_core::partition::txn::{Action, Name};
 use annulus_core::txn::Transaction;
@@ -99,6 +99,23 @@ impl Caller {
         };
         let is_open = self.is_unrestricted && name == keyspace::Name::DEFAULT;
         Ok(KeyspaceAccess { name, may_write: is_open || self.rights.keyspace(Can::Write).is_some(), creates: is_open })
+    }
+
+    /// Returns the keyspace that a call has named. It never returns another one.
+    pub(super) fn named_keyspace(&self, rules: &RuleIndex, name: &keyspace::Name) -> Result<KeyspaceAccess, Problem> {
+        let subject = self.subject().unwrap_or_default();
+        let own = self.keyspace().ok().filter(|own| own.name == *name);
+        let allows = |can| rules.allows_on_request(subject, name.as_str(), can);
+        match own {
+            Some(own) => Ok(KeyspaceAccess { may_write: own.may_write || allows(Can::Write), ..own }),
+            None if allows(Can::Read) => {
+                Ok(KeyspaceAccess { name: name.clone(), may_write: allows(Can::Write), creates: false })
+            }
+            None => {
+                let detail = format!("no access rule gives `{subject}` the keyspace `{name}`; nothing was changed");
+                Err(Problem::new(Kind::Forbidden, detail).with("subject", subject))
+            }
+        }
     }
 
     /// Checks that the caller has the right of a route for at least one name.

@@ -21,7 +21,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use annulus_access::{Can, ClientTls, Clients, Grant, MemberTlsStep, Rights, check_user_name};
+use annulus_access::{Can, ClientTls, Clients, Grant, KEYSPACE_USER_PREFIX, MemberTlsStep, Rights, check_user_name};
 use annulus_api::route::{Right, Route};
 use annulus_core::map::policy::Stamp;
 use annulus_http::{Kind, Problem};
@@ -163,6 +163,7 @@ impl Gate {
         }
         let (caller, expires_at_s) = match self.authenticate(policy, authorization) {
             Ok((subject, rights, expires_at_s)) => {
+                let is_open = is_open && !subject.starts_with(KEYSPACE_USER_PREFIX);
                 (Caller::new(subject, rights, is_open, policy.version() > 0), expires_at_s)
             }
             Err(_) if is_open && authorization.is_empty() => (Caller::anonymous(true), i64::MAX),
@@ -193,7 +194,8 @@ impl Gate {
             Role::Member => ("system:member", admin()),
             Role::Operator => ("system:operator", admin()),
             Role::User(name) => {
-                check_user_name(name).map_err(|reason| format!("common name of the certificate: {reason}"))?;
+                check_user_name(name.strip_prefix(KEYSPACE_USER_PREFIX).unwrap_or(name))
+                    .map_err(|reason| format!("common name of the certificate: {reason}"))?;
                 (name.as_str(), policy.rules.rights_of(name))
             }
         };

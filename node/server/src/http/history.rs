@@ -50,6 +50,7 @@ fn event_json(event: Event) -> HistoryEvent<'static> {
         Reason::Drain(member) => (ChangeReason::Drain, format!("draining of {member} was requested")),
         Reason::Undrain(member) => (ChangeReason::Undrain, format!("draining of {member} was cancelled")),
         Reason::Remove(member) => (ChangeReason::Remove, format!("{member} was removed")),
+        Reason::Balance(message) => (ChangeReason::Balance, message),
         Reason::Level(level) => (
             ChangeReason::FormatLevel,
             format!("the format level is {level}; members can no longer run releases that do not support it"),

@@ -42,7 +42,7 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Res
                 if default_partition == Some(partition) && !found.iter().any(|status| status.name == Name::DEFAULT) {
                     found.push(unused_default());
                 }
-                list.keyspaces.extend(found.iter().map(|status| to_body(status, partition)));
+                list.keyspaces.extend(found.iter().map(|status| to_body(status, None, partition)));
             }
             Reply::Refused(Refusal::Restoring) => return Err(restoring()),
             _ => list.unavailable.push(partition.0),
@@ -75,7 +75,7 @@ pub(super) async fn handle<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut 
     };
     let status = match submit(request.clone()).await {
         Err(problem) if problem.kind() == Kind::KeyspaceNotFound && name == Name::DEFAULT && is_open(edge) => {
-            if parts.method == Method::PATCH { submit(create).await } else { Ok(unused_default()) }
+            if parts.method == Method::PATCH { submit(create).await } else { Ok((unused_default(), None)) }
         }
         result => result,
     };
@@ -86,7 +86,8 @@ pub(super) async fn handle<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut 
         }
         result => result,
     };
-    Ok(respond(&to_body(&status?, partition)))
+    let (status, id) = status?;
+    Ok(respond(&to_body(&status, id, partition)))
 }
 
 /// Whether the store serves `default` to clients without a rule.
@@ -113,11 +114,12 @@ fn invalid(reason: impl std::fmt::Display) -> Problem {
     Problem::new(Kind::InvalidKeyspace, format!("{reason}; nothing was changed"))
 }
 
-fn status_of(name: &Name, reply: Reply) -> Result<Status, Problem> {
+/// Returns the status and the id of a keyspace.
+fn status_of(name: &Name, reply: Reply) -> Result<(Status, Option<u64>), Problem> {
     let problem = |reply| partition_problem(&reply, "keyspace", "list the keyspaces to see the result");
     let Reply::Keyspace(response) = reply else { return Err(problem(reply)) };
     let (kind, reason) = match response.result {
-        Ok(Output::Status(status)) => return Ok(*status),
+        Ok(Output::Status(status)) => return Ok((*status, Some(response.header.id).filter(|id| *id > 0))),
         Err(Failure::NoKeyspace) => (Kind::KeyspaceNotFound, format!("there is no keyspace `{name}`")),
         Err(Failure::KeyspaceExists) => (Kind::KeyspaceExists, format!("the keyspace `{name}` exists already")),
         Err(Failure::TooManyKeyspaces) => (
@@ -135,9 +137,10 @@ fn unused_default() -> Status {
     Status { name, settings, revision: 1, compacted: 0, keys: 0, leases: 0, bytes: 0, history_bytes: 0 }
 }
 
-fn to_body(status: &Status, partition: PartitionId) -> Keyspace {
+fn to_body(status: &Status, id: Option<u64>, partition: PartitionId) -> Keyspace {
     Keyspace {
         name: status.name.to_string(),
+        id,
         partition: partition.0,
         revision: status.revision,
         compacted_revision: status.compacted,

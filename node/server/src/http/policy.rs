@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use annulus_access::{FullPolicy, KeyspaceRules, MAX_POLICY_BYTES, MemberTlsStep, Policy};
+use annulus_access::{FullPolicy, KeyspaceRule, KeyspaceRules, MAX_POLICY_BYTES, MemberTlsStep, Policy};
 use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
-use annulus_core::map::policy::{Outcome, POLICY_LEVEL, Record, Replace};
+use annulus_core::map::policy::{NAMED_KEYSPACE_LEVEL, Outcome, POLICY_LEVEL, Record, Replace};
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
@@ -59,9 +59,9 @@ pub(super) async fn put<R: Router>(
     let current = current(edge).await?;
     let (base, from) = (current.version(), current.tls.members);
     let replaced = Arc::clone(&current);
-    let (document, to) = in_background(move || parse(&body, &replaced)).await?;
-    if document::has_keyspace_rules(&document) {
-        edge.check_level(KEYSPACE_LEVEL, "a rule for a keyspace").await?;
+    let (document, to, level) = in_background(move || parse(&body, &replaced)).await?;
+    if let Some(level) = level {
+        edge.check_level(level, "this rule for a keyspace").await?;
     }
     // This also covers a request that was started before the port was closed.
     if to == MemberTlsStep::Required && !caller.is_admin() {
@@ -113,8 +113,8 @@ fn decode(stored: &[u8]) -> Result<(Policy, KeyspaceRules), Problem> {
     document::decode(stored).map_err(|_| Problem::new(Kind::Internal, "the policy in effect can't be read"))
 }
 
-/// The document to store, and its TLS step.
-fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep), Problem> {
+/// The document to store, its TLS step, and the format level that its rules for keyspaces need.
+fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Option<u16>), Problem> {
     let mut full: FullPolicy = from_json(body)?;
     if full.version != current.version() {
         return Err(changed(full.version, current.version()));
@@ -126,12 +126,14 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep), Prob
         let (replaced, rules) = decode(current.record.document())?;
         full.inherit_keyspace_rules(&replaced, rules);
     }
-    let document = document::encode(&full.policy, &full.keyspace_rules.unwrap_or_default());
+    let rules = full.keyspace_rules.unwrap_or_default();
+    let level = |rule: &KeyspaceRule| if rule.needs_named_keyspaces() { NAMED_KEYSPACE_LEVEL } else { KEYSPACE_LEVEL };
+    let (document, level) = (document::encode(&full.policy, &rules), rules.values().map(level).max());
     if document.len() > MAX_POLICY_BYTES {
         let reason = format!("the policy has {} bytes, and the limit is {MAX_POLICY_BYTES}", document.len());
         return Err(invalid(reason).with("limit", MAX_POLICY_BYTES));
     }
-    Ok((document, full.policy.tls.members))
+    Ok((document, full.policy.tls.members, level))
 }
 
 async fn check_members<R: Router>(edge: &Edge<R>, from: MemberTlsStep, to: MemberTlsStep) -> Result<(), Problem> {

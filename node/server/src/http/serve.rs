@@ -166,7 +166,7 @@ impl<R: Router + 'static> Edge<R> {
             }
         };
         caller.check_route(right).inspect_err(audit_forbidden)?;
-        let is_read = method == Some("GET") || route == Route::AdminKeyspaceRecords;
+        let is_read = method == Some("GET") || matches!(route, Route::AdminKeyspaceRecords | Route::AdminLoadedRecords);
         let action = (right == Right::Admin && !is_read).then(|| {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
@@ -248,6 +248,7 @@ impl<R: Router + 'static> Edge<R> {
             | Route::AdminRestore
             | Route::AdminRestoreKeys
             | Route::AdminKeyspaceRecords
+            | Route::AdminLoadedRecords
             | Route::AdminRestoreKeyspace
             | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
             Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,

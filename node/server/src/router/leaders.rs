@@ -107,7 +107,7 @@ mod tests {
             bytes: 0,
             sent: None,
         };
-        Report { epoch: 1, groups: term.map(group).into_iter().collect() }
+        Report { epoch: 1, groups: term.map(group).into_iter().collect(), usage: None }
     }
 
     /// Members 1, 2 and 3 vote in the group. This member is 4.

@@ -307,6 +307,7 @@ impl Rounds {
         let (disk, free_bytes) = self.space.plan(self.lane.state());
         self.disk = if self.wal_waits || self.checkpoint_waits { DiskState::Full } else { disk };
         self.lane.set_disk(self.disk, free_bytes);
+        self.lane.set_disk_size(self.space.volume().total_bytes());
         let bytes = self.lane.state().overlay_bytes();
         // A checkpoint that waits for space does not get it sooner if fewer keys are deleted.
         let load = if self.checkpoint_waits { bytes } else { self.overlay_bytes() };

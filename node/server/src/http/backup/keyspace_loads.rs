@@ -1,4 +1,4 @@
-//! The routes that restore a keyspace. Every request can be repeated.
+//! The routes that restore or import a keyspace. Every request can be repeated.
 //!
 //! ```text
 //!  PUT restore/keyspaces/NAME ─▶ POST restore/keys?keyspace=NAME, for step 0, 1, … ─▶ POST restore/keyspaces/NAME
@@ -6,26 +6,31 @@
 
 use annulus_api::backup::{self as api, KeyspaceLoad, KeyspaceLoadBegin, KeyspaceLoadFinish};
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{
-    self, Command, Failure, KEYSPACE_LEVEL, Load, LoadMode, Loaded, Output, Request,
+    self, Command, Failure, IMPORT_LEVEL, KEYSPACE_LEVEL, Load, LoadMode, Loaded, Output, Read, Request,
 };
 use annulus_core::partition::restore::LAST_STEP;
 use annulus_http::response::empty;
 use annulus_http::{Kind, Problem, Response};
 use annulus_types::keyspace::{HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, Settings};
-use annulus_types::keyspace_record::{Entry, Row};
+use annulus_types::keyspace_record::{Entry, Origin, Row};
 use annulus_types::record::Record;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
+use super::records::{page_with_start, read_start};
 use super::shared::{MAX_VERSION, number, problem_of, read_json, submit_when_ready, version_base_above};
 use crate::http::all_partitions::deadline;
 use crate::http::edge::Edge;
 use crate::http::json::respond;
 use crate::http::query;
 use crate::router::Router;
+
+const GONE: &str =
+    "its load has expired or was cancelled, or another client has created or restored it; repeat the command";
 
 /// Begins, finishes or cancels a load.
 pub(super) async fn handle<R: Router>(
@@ -66,6 +71,29 @@ pub(super) async fn write_rows<R: Router>(
     Ok(empty(StatusCode::OK))
 }
 
+/// Returns a page of the keys and leases that a load has.
+pub(super) async fn read_rows<R: Router>(
+    edge: &Edge<R>,
+    name: &str,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let name = name.parse::<Name>().map_err(|error| query::invalid("name", error))?;
+    let [id, timeout] = query::parameters(query, ["id", "timeout"])?;
+    let (id, from) = (number("id", id)?, read_start(edge, body).await?);
+    edge.check_level(IMPORT_LEVEL, "the import of a keyspace").await?;
+    let read = Request::Read(name.clone(), Read::Loaded { id, from }, Consistency::Linearizable);
+    let (partition, deadline) = (edge.map()?.partition_of(name.bytes()), Instant::now() + edge.timeout(timeout)?);
+    match submit_when_ready(edge, partition, Operation::Keyspace(read), deadline).await {
+        Reply::Keyspace(keyspace::Response { result: Ok(Output::Rows { rows, next }), .. }) => {
+            let origin = Origin { name, id };
+            page_with_start(edge, &Vec::from_iter(rows.into_iter().map(|row| Entry::Row(row).encode(&origin))), next)
+        }
+        Reply::Keyspace(_) => Err(conflict(&name, GONE)),
+        reply => Err(problem_of(&reply)),
+    }
+}
+
 fn is_valid(row: &Row) -> bool {
     let is_in_range = |number| (1..=MAX_VERSION).contains(&number);
     match row {
@@ -88,6 +116,8 @@ fn begin(KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms }: KeyspaceL
         api::LoadMode::New => LoadMode::New,
         api::LoadMode::Replace => LoadMode::Replace,
         api::LoadMode::Store => LoadMode::Store,
+        api::LoadMode::Import => LoadMode::Import { replaces: false },
+        api::LoadMode::ImportReplace => LoadMode::Import { replaces: true },
     };
     Ok(Load::Begin { restore, mode, settings: Settings { quota_bytes, history_ms } })
 }
@@ -103,7 +133,12 @@ async fn submit<R: Router>(
     load: Load,
     deadline: Instant,
 ) -> Result<keyspace::Response, Problem> {
-    edge.check_level(KEYSPACE_LEVEL, "the restore of a keyspace").await?;
+    match load {
+        Load::Begin { mode: LoadMode::Import { .. }, .. } => {
+            edge.check_level(IMPORT_LEVEL, "the import of a keyspace").await?
+        }
+        _ => edge.check_level(KEYSPACE_LEVEL, "the restore of a keyspace").await?,
+    }
     let operation = Operation::Keyspace(Request::Write(name.clone(), Command::Load(load)));
     let partition = edge.map()?.partition_of(name.bytes());
     match submit_when_ready(edge, partition, operation, deadline).await {
@@ -118,18 +153,20 @@ fn state(name: &Name, keyspace::Response { header, result }: keyspace::Response)
         Ok(Output::Load(Loaded::Serving)) => {
             return Ok(KeyspaceLoad { id: header.id, step: LAST_STEP, revision: Some(header.revision) });
         }
-        Ok(Output::Load(Loaded::Gone)) => {
-            "its load has expired or was cancelled, or another client has created or restored it; repeat the restore"
-        }
+        Ok(Output::Load(Loaded::Gone)) => GONE,
         Ok(Output::Load(Loaded::Mismatch)) => {
             "its keys and leases differ from the count or the hash in the backup; run `annulus backup verify`, or \
-             choose another point"
+             choose another point. After an import, another import of this name may be running"
         }
-        Err(Failure::KeyspaceExists) => "it exists; choose another name with `--as`, or pass `--replace`",
+        Err(Failure::KeyspaceExists) => "it exists; pass `--replace`, or restore it under another name with `--as`",
         Err(Failure::TooManyKeyspaces) => &format!(
             "its partition has {MAX_PER_PARTITION} keyspaces; use another name, or a store with more partitions"
         ),
         _ => return Err(Problem::new(Kind::Internal, "the reply does not match the type of the request")),
     };
-    Err(Problem::new(Kind::RestoreConflict, format!("the keyspace `{name}` was not restored: {cause}")))
+    Err(conflict(name, cause))
+}
+
+fn conflict(name: &Name, cause: &str) -> Problem {
+    Problem::new(Kind::RestoreConflict, format!("the keyspace `{name}` was not restored: {cause}"))
 }

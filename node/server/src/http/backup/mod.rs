@@ -41,6 +41,9 @@ pub(super) async fn handle<R: Router>(
         (Route::AdminRestoreKeyspace, _) => {
             keyspace_loads::handle(edge, route.parameter(parts.uri.path()), parts, body).await
         }
+        (Route::AdminLoadedRecords, _) => {
+            keyspace_loads::read_rows(edge, route.parameter(parts.uri.path()), query, body).await
+        }
         (Route::AdminBackupParts, _) => parts::write(edge, query, body).await,
         (Route::AdminRestore, &Method::POST) => restore::begin(edge, query, body).await,
         (Route::AdminRestore, &Method::DELETE) => restore::cancel(edge, query).await,

@@ -69,15 +69,25 @@ pub(super) async fn of_keyspaces<R: Router>(
     let [partition, since, timeout] = query::parameters(query, ["partition", "since", "timeout"])?;
     let partition = existing_partition(edge, partition.and_then(query::whole_number))?;
     let since = since.map(|since| parse_id("since", since)).transpose()?;
+    let query = RecordsQuery { id, since, from: read_start(edge, body).await? };
+    let (records, next) =
+        read(edge, partition, &Read::Keyspaces(query), Instant::now() + edge.timeout(timeout)?).await?;
+    page_with_start(edge, &records, next)
+}
+
+/// Reads the start of a page from a body.
+pub(super) async fn read_start<R: Router>(edge: &Edge<R>, body: &mut Incoming) -> Result<Bytes, Problem> {
     let (from, _reservation) = edge.resources.read_body(body, MAX_START_BYTES).await?;
     let invalid =
         |_| Problem::new(Kind::MalformedRequest, "the body must be empty, or the start from the previous page");
-    let query = RecordsQuery { id, since, from: URL_SAFE_NO_PAD.decode(from).map_err(invalid)?.into() };
-    let (records, next) =
-        read(edge, partition, &Read::Keyspaces(query), Instant::now() + edge.timeout(timeout)?).await?;
+    Ok(URL_SAFE_NO_PAD.decode(from).map_err(invalid)?.into())
+}
+
+/// Returns the start of the next page, and then the records.
+pub(super) fn page_with_start<R>(edge: &Edge<R>, records: &[Record], next: Option<Bytes>) -> Result<Response, Problem> {
     let next = URL_SAFE_NO_PAD.encode(next.unwrap_or_default());
     let length = u32::try_from(next.len()).expect("keys have a limit");
-    let page = [&length.to_le_bytes(), next.as_bytes(), &record::encode(&records)].concat();
+    let page = [&length.to_le_bytes(), next.as_bytes(), &record::encode(records)].concat();
     Ok(content("application/octet-stream", edge.resources.memory.hold(Bytes::from(page))?))
 }
 

@@ -10,12 +10,12 @@ use annulus_core::partition::keyspace::{
     self, Command, Failure, Header, KEYSPACE_LEVEL, Name, Output, Read, Request, Settings, View,
 };
 use annulus_etcd::messages::ResponseHeader;
-use annulus_etcd::{Code, Format, Message, Status, parse_timeout};
+use annulus_etcd::{Code, Format, Message, Status, parse_timeout, success_trailers};
 use annulus_http::response::content;
 use annulus_http::server::MAX_STREAMS;
 use annulus_http::{Body, Problem, Response, Trailers};
 use bytes::Bytes;
-use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{HeaderMap, HeaderName};
 use tokio::time::{Instant, sleep};
 use twox_hash::XxHash3_64;
 
@@ -27,10 +27,7 @@ use crate::http::edge::Edge;
 use crate::http::gate::Gate;
 use crate::router::{Leadership, Router};
 
-pub(super) static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-static HAS_LEADER_IN_JSON: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
 
 /// Maximum number of streams and waiting calls of one connection. With all its streams in use, a client would hang.
 const MAX_LONG_CALLS: u32 = MAX_STREAMS - 256;
@@ -85,7 +82,7 @@ impl<R: Router> Call<R> {
         if map.level < KEYSPACE_LEVEL {
             edge.check_level(KEYSPACE_LEVEL, "the etcd API").await.map_err(convert)?;
         }
-        let has_leader = headers.get(if format == Format::Grpc { &HAS_LEADER } else { &HAS_LEADER_IN_JSON });
+        let has_leader = headers.get(format.leader_header());
         let call = Self {
             edge: Rc::clone(edge),
             group: map.partition_of(name.bytes()).group(),
@@ -137,7 +134,7 @@ impl<R: Router> Call<R> {
             && let Some(view) = outcome.unfinished(&response.header)
         {
             response.header.revision = outcome.revision;
-            Box::pin(self.await_view(view)).await.map_err(|status| errors::after_write(&status))?;
+            Box::pin(self.await_view(view)).await.map_err(|status| status.after_write())?;
         }
         Ok(response)
     }
@@ -262,10 +259,4 @@ fn identity(store: ClusterId, name: &Name) -> u64 {
 pub(super) fn success(format: Format, body: Body) -> Response {
     let body = if format == Format::Grpc { body.with_trailers(Trailers::Fixed(success_trailers)) } else { body };
     content(format.content_type(), body)
-}
-
-pub(super) fn success_trailers() -> HeaderMap {
-    let mut trailers = HeaderMap::with_capacity(1);
-    trailers.insert(&GRPC_STATUS, const { HeaderValue::from_static("0") });
-    trailers
 }

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use annulus_access::Clients;
+use annulus_api::header::KEYSPACE;
 use annulus_etcd::{Code, Method, Status};
 use annulus_http::{Kind, Problem};
+use annulus_types::keyspace::{Name, NameError};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 
@@ -27,6 +29,8 @@ pub(super) struct Credentials {
     method: Method,
     /// The token as the gate expects it, or empty.
     authorization: Bytes,
+    /// The keyspace that the call names.
+    named: Option<Result<Name, NameError>>,
 }
 
 impl Credentials {
@@ -34,7 +38,8 @@ impl Credentials {
         let value = headers.get(&TOKEN).or_else(|| headers.get(AUTHORIZATION));
         // A password for a proxy is not a token.
         let token = value.map(|value| value.as_bytes()).filter(|value| !value.starts_with(b"Basic "));
-        Self { gate, source, method, authorization: token.map(authorization).unwrap_or_default() }
+        let named = headers.get(KEYSPACE).map(|value| Name::new(Bytes::copy_from_slice(value.as_bytes())));
+        Self { gate, source, method, authorization: token.map(authorization).unwrap_or_default(), named }
     }
 
     /// Whether the store needs credentials, and the call has none.
@@ -53,7 +58,12 @@ impl Credentials {
     /// Returns the caller's keyspace under the policy in effect.
     pub(super) fn keyspace(&self, resources: &Resources) -> Result<KeyspaceAccess, Status> {
         let caller = self.caller(resources)?;
-        caller.keyspace().map_err(|problem| self.reject(resources, caller.subject(), &problem, problem.detail()))
+        let access = match &self.named {
+            None => caller.keyspace(),
+            Some(Ok(name)) => caller.named_keyspace(&resources.security.in_effect().rules, name),
+            Some(Err(error)) => return Err(Status::invalid(format!("`Annulus-Keyspace`: {error}"))),
+        };
+        access.map_err(|problem| self.reject(resources, caller.subject(), &problem, problem.detail()))
     }
 
     /// Checks the password of `Authenticate`, which is a token.

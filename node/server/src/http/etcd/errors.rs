@@ -23,7 +23,7 @@ pub(super) fn of_problem(resources: &Resources, problem: &Problem) -> Status {
         Kind::BodyTimeout => Code::DeadlineExceeded,
         Kind::TooManyWatches => Code::ResourceExhausted,
         Kind::UpdateUnfinished => Code::Unavailable,
-        _ if problem.is_temporary() => Code::Unavailable,
+        _ if problem.is_temporary() => return Status::not_applied(problem.detail()),
         _ => Code::InvalidArgument,
     };
     Status::new(code, problem.detail().to_owned())
@@ -35,9 +35,4 @@ pub(super) fn of_reply(resources: &Resources, reply: &Reply) -> Status {
 
 pub(super) fn out_of_memory(resources: &Resources) -> Status {
     of_problem(resources, &resources.memory.exhausted())
-}
-
-/// Replaces an error that follows a write, because the client must not conclude that nothing was changed.
-pub(super) fn after_write(cause: &Status) -> Status {
-    Status::new(Code::Unavailable, format!("the write was accepted, but its result could not be read ({cause})"))
 }

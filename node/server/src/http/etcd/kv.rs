@@ -7,7 +7,6 @@ use annulus_etcd::{Format, Method, Plan, Results, Shape, Status};
 use annulus_http::{Exchange, Response};
 
 use super::call::Call;
-use super::errors;
 use super::reader::Reader;
 use super::requests::Requests;
 use crate::router::Router;
@@ -100,5 +99,5 @@ async fn respond_with_pages<R: Router>(
 
 /// Converts an error that occurs after the transaction has run.
 fn late(is_write: bool, status: Status) -> Status {
-    if is_write { errors::after_write(&status) } else { status }
+    if is_write { status.after_write() } else { status }
 }

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! - The credentials select the keyspace, and a call uses no other one.
+//! - The credentials select the keyspace, or allow the one in `Annulus-Keyspace`. A call uses no other one.
 //! - No write is sent again after an unknown outcome. The client gets `Unavailable`.
 //! - A call with one small request and one small response needs no task, channel or timer of its own.
 

@@ -1,14 +1,12 @@
-//! Sends streams of responses, and errors.
+//! Sends streams of responses.
 
-use annulus_etcd::{Format, Method, Status};
+use annulus_etcd::{Format, Status, success_trailers};
 use annulus_http::response::content;
-use annulus_http::{Body, Kind, Patience, Problem, Response, Sink, Trailers};
+use annulus_http::{Kind, Patience, Problem, Response, Sink, Trailers};
 use bytes::Bytes;
-use http::StatusCode;
-use http::header::{HeaderMap, HeaderValue};
 use tokio::sync::oneshot;
 
-use super::call::{Call, GRPC_STATUS, success_trailers};
+use super::call::Call;
 use crate::router::Router;
 
 /// The sending side of a stream. Only one part is unsent at a time, and the caller counts the memory of a large one.
@@ -61,7 +59,7 @@ where
         };
         match (format, result) {
             (Format::Grpc, Ok(())) => drop(trailers.send(success_trailers())),
-            (Format::Grpc, Err(status)) => drop(trailers.send(error_trailers(&status))),
+            (Format::Grpc, Err(status)) => drop(trailers.send(status.to_trailers())),
             (Format::Json, Ok(())) => {}
             (Format::Json, Err(status)) => sink.send(status.to_json_line()).await,
         }
@@ -69,23 +67,4 @@ where
     });
     let body = if format == Format::Grpc { body.with_trailers(Trailers::Later(later)) } else { body };
     Ok(content(format.content_type(), body))
-}
-
-/// Returns the response of a call that fails before its first message.
-pub(super) fn failure(format: Format, method: Method, status: &Status) -> Response {
-    let mut response = content(format.content_type(), Body::empty());
-    if format == Format::Grpc {
-        response.headers_mut().extend(error_trailers(status));
-    } else {
-        *response.body_mut() = if method.is_stream() { status.to_json_line() } else { status.to_json() }.into();
-        *response.status_mut() = StatusCode::from_u16(status.code.http().0).expect("each code has a valid status");
-    }
-    response
-}
-
-fn error_trailers(status: &Status) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    trailers.insert(&GRPC_STATUS, HeaderValue::from(status.code as u16));
-    trailers.insert("grpc-message", status.grpc_message().try_into().expect("the text is percent-encoded"));
-    trailers
 }

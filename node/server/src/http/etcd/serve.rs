@@ -6,7 +6,7 @@ use std::time::Instant;
 use annulus_api::route::Route;
 use annulus_etcd::messages::Empty;
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
-use annulus_http::{Connection, Exchange, Fault, Kind, Problem, Response, upload};
+use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, Response, upload};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Request, Version};
@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
-use super::{cluster, concurrency, errors, kv, lease, responses, watch};
+use super::{cluster, concurrency, errors, kv, lease, watch};
 use crate::http::edge::Edge;
 use crate::http::gate::Gate;
 use crate::http::headers::Headers;
@@ -54,7 +54,7 @@ pub(crate) async fn respond<R: Router>(
         connection.replace_place(place);
     }
     let http_status = result.as_ref().map_or_else(|status| status.code.http().0, |response| response.status().as_u16());
-    let response = result.unwrap_or_else(|status| responses::failure(received.format, method, &status));
+    let response = result.unwrap_or_else(|status| status.to_response(received.format, method).map(Body::from));
     let mut closes = exchange.fault().is_some();
     if let Some(body) = &mut received.body {
         closes = closes || !Box::pin(upload::skip(&received.parts, body)).await;
