@@ -29,6 +29,7 @@ mod plan;
 mod recover;
 mod ring;
 mod sidecar;
+mod sidecar_etcd;
 mod status;
 mod txn;
 mod watch;

@@ -11,11 +11,18 @@ use annulus_command::credentials::Credentials;
 use annulus_command::exit::Failure;
 use annulus_command::output::Format;
 use annulus_command::{input, troubleshooting};
+use annulus_etcd_client::sidecar::Sidecar as EtcdSidecar;
 use annulus_node::config::{Level, Log, LogFormat};
 use annulus_tls::{Pem, ServerTls};
+use annulus_types::keyspace::Name;
 use clap::Args;
+use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 use rustix::system::uname;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use crate::sidecar_etcd;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,6 +40,13 @@ pub(crate) struct Arguments {
     /// Also serve the application on this Unix socket
     #[arg(long, env = "ANNULUS_SIDECAR_UNIX_SOCKET", value_name = "PATH")]
     unix_socket: Option<PathBuf>,
+    /// Also serve this keyspace at --etcd-listen, as an etcd without TLS or credentials
+    #[arg(long, env = "ANNULUS_SIDECAR_KEYSPACE", value_name = "NAME")]
+    keyspace: Option<Name>,
+    /// Loopback address on which to serve --keyspace
+    #[arg(long, env = "ANNULUS_SIDECAR_ETCD_LISTEN", default_value = "127.0.0.1:2379", value_name = "ADDRESS:PORT")]
+    #[arg(value_parser = address, requires = "keyspace")]
+    etcd_listen: SocketAddr,
     /// Client addresses (HOST:PORT or https://HOST:PORT) of one or more members, separated by commas
     #[arg(long, short, env = "ANNULUS_ENDPOINT", value_delimiter = ',', required_unless_present = "check")]
     #[arg(value_name = "HOST:PORT,…")]
@@ -101,8 +115,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     annulus_node::logging::init(&Log { format, level }).map_err(|error| Failure::Usage(error.to_string()))?;
     // Install the handlers early: PID 1 in a container ignores signals that have no handler.
-    let handler = |kind| signal(kind).map_err(|error| Failure::system("signal handlers can't be installed", &error));
-    let (mut terminate, mut interrupt) = (handler(SignalKind::terminate())?, handler(SignalKind::interrupt())?);
+    let shutdown = shutdown_signal()?;
     let listen = arguments.listen;
     let is_own =
         |endpoint: &String| endpoint.trim().trim_start_matches("http://").trim_end_matches('/').parse() == Ok(listen);
@@ -117,13 +130,24 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
     let tls = files.map(|(certificate, key)| ServerTls::new(Pem::File(certificate), Pem::File(key)));
     let tls = tls.transpose().map_err(|error| Failure::Usage(error.to_string()))?;
+    let mut memory = arguments.memory.unwrap_or_else(default_memory);
+    let etcd = arguments.keyspace.map(|keyspace| {
+        memory /= 2;
+        sidecar_etcd::bind(
+            (keyspace, arguments.etcd_listen),
+            &arguments.endpoint,
+            &arguments.credentials,
+            memory.max(MIN_MEMORY),
+        )
+    });
+    let etcd = etcd.transpose()?;
     let config = Config {
         listen,
         unix_socket: arguments.unix_socket,
         status_listen: arguments.status_listen,
         state: arguments.state,
         owner: arguments.owner.unwrap_or_else(|| uname().nodename().to_string_lossy().into_owned()),
-        memory: arguments.memory.unwrap_or_else(default_memory),
+        memory,
     };
     let mut sidecar = Sidecar::bind(client, config).await.map_err(|error| match error {
         Error::NotLoopback(_) => Failure::Usage(error.to_string()),
@@ -133,14 +157,36 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         sidecar.set_status_tls(tls);
     }
     tracing::info!(address = %sidecar.address(), endpoint = arguments.endpoint.join(","), "serving the store");
-    let shutdown = async {
+    serve(sidecar, etcd, shutdown).await
+}
+
+fn shutdown_signal() -> Result<impl Future<Output = ()>, Failure> {
+    let handler = |kind| signal(kind).map_err(|error| Failure::system("signal handlers can't be installed", &error));
+    let (mut terminate, mut interrupt) = (handler(SignalKind::terminate())?, handler(SignalKind::interrupt())?);
+    Ok(async move {
         let signal = tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
         tracing::info!(signal, "shutting down: finishing open requests, then releasing locks");
-    };
-    match sidecar.run(shutdown).await {
+    })
+}
+
+/// Runs both ports. The etcd port stops with the other one.
+async fn serve(
+    mut sidecar: Sidecar,
+    etcd: Option<EtcdSidecar>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let (stop, stopped) = watch::channel(false);
+    if let Some(etcd) = &etcd {
+        sidecar.set_other_metrics(etcd.metrics());
+        tracing::info!(address = %etcd.address(), "serving the keyspace");
+    }
+    let stop_etcd = || _ = stop.send_replace(true);
+    let running = sidecar.run(shutdown.inspect(|()| stop_etcd())).inspect(|_| stop_etcd());
+    let (ended, _) = tokio::join!(running, OptionFuture::from(etcd.map(|etcd| etcd.run(stopped))));
+    match ended {
         Ended::Told => {
             tracing::info!("stopped");
             Ok(())

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use annulus_client::{Builder, Client};
+use annulus_tls::{Options, Pem};
 use clap::Args;
 
 const HEADING: &str = "TLS and credentials";
@@ -39,6 +40,13 @@ impl Credentials {
             builder = builder.client_certificate(certificate, key);
         }
         builder
+    }
+
+    /// Returns the files for TLS, and the file with the token.
+    pub fn files(&self) -> (Options, Option<PathBuf>) {
+        let file = |path: &Option<PathBuf>| path.clone().map(Pem::File);
+        let identity = file(&self.cert).zip(file(&self.cert_key));
+        (Options { ca: file(&self.ca), identity, server_name: None }, self.token_file.clone())
     }
 
     /// Returns the environment variables for a child process. `None` means that the variable must be removed. Paths are

@@ -1,6 +1,7 @@
 //! The parts that `annulus keyspaces` and `kubectl annulus keyspaces` share: arguments, the confirmation and the output.
 
 use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use annulus_api::problem::Kind;
@@ -15,6 +16,7 @@ use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::{input, troubleshooting};
 
+const SOURCE: &str = "TLS and credentials of the source";
 /// Maximum number of partitions in an error.
 const SHOWN_PARTITIONS: usize = 16;
 /// Use of a quota from which there is a warning.
@@ -43,6 +45,17 @@ enum Command<T: Args> {
     /// Change the quota or the history of a keyspace
     #[command(group = ArgGroup::new("settings").args(["quota", "history"]).required(true).multiple(true))]
     Change(Configure<T>),
+    /// Copy a running etcd into a keyspace, with its revisions, versions and leases
+    #[command(
+        after_help = "Clients see the keys when all are copied and compared. After an interruption, the same command continues. \
+                      See docs/etcd-migration.md"
+    )]
+    Import {
+        #[command(flatten)]
+        import: Import,
+        #[command(flatten)]
+        common: Common<T>,
+    },
     /// Delete a keyspace with all its keys and leases
     Delete {
         /// Name of the keyspace
@@ -67,6 +80,46 @@ struct Configure<T: Args> {
     history: Option<Duration>,
     #[command(flatten)]
     common: Common<T>,
+}
+
+/// Arguments of `keyspaces import`.
+#[derive(Debug, Args)]
+pub struct Import {
+    /// Name of the keyspace. It must be empty, or not exist
+    pub name: Name,
+    /// Client addresses of the source (HOST:PORT or https://HOST:PORT), separated by commas
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…", required_unless_present = "cancel")]
+    pub from: Vec<String>,
+    /// Also copy later changes, until you type `switch` or send SIGUSR1
+    #[arg(long)]
+    pub follow: bool,
+    /// Replace a keyspace that has keys or leases. It serves until the import is complete
+    #[arg(long)]
+    pub replace: bool,
+    /// Limit on the size of the keys and leases [default: the quota of the keyspace, or 2GiB]
+    #[arg(long, value_parser = input::size, value_name = "SIZE")]
+    pub quota: Option<u64>,
+    /// Remove the copied keys of an interrupted import. The keyspace is not changed
+    #[arg(long, conflicts_with_all = ["follow", "replace", "quota"])]
+    pub cancel: bool,
+    /// Trust the CAs in this PEM file [default with https://: the system's root certificates]
+    #[arg(long, value_name = "FILE", help_heading = SOURCE)]
+    pub from_ca: Option<PathBuf>,
+    /// Name that the certificate of the source must have, for example behind port forwarding
+    #[arg(long, value_name = "NAME", help_heading = SOURCE)]
+    pub from_server_name: Option<String>,
+    /// Authenticate with the certificate in this PEM file
+    #[arg(long, value_name = "FILE", requires = "from_cert_key", help_heading = SOURCE)]
+    pub from_cert: Option<PathBuf>,
+    /// Private key for --from-cert
+    #[arg(long, value_name = "FILE", requires = "from_cert", help_heading = SOURCE)]
+    pub from_cert_key: Option<PathBuf>,
+    /// Log in as this user of etcd
+    #[arg(long, value_name = "NAME", requires = "from_password_file", help_heading = SOURCE)]
+    pub from_user: Option<String>,
+    /// File with the password of --from-user
+    #[arg(long, value_name = "FILE", requires = "from_user", help_heading = SOURCE)]
+    pub from_password_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -102,11 +155,16 @@ impl<T: Args> Keyspaces<T> {
         &self.common().store
     }
 
-    /// Runs the command.
-    pub async fn run(&self, store: &impl Store) -> Result<(), Failure> {
+    /// Runs the command. `import` runs an import, because that has its own crate.
+    pub async fn run<S: Store>(
+        &self,
+        store: &S,
+        import: impl AsyncFnOnce(&Import, Format, &S) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let format = self.common().output;
         let (name, action, outcome) = match &self.command {
             None | Some(Command::List(_)) => return print_list(&store.list().await?, format),
+            Some(Command::Import { import: arguments, .. }) => return import(arguments, format, store).await,
             Some(Command::Create(new)) => (&new.name, Action::Create(new.settings()), "created"),
             Some(Command::Change(new)) => (&new.name, Action::Change(new.settings()), "changed"),
             Some(Command::Delete { name, yes, .. }) => {
@@ -129,7 +187,7 @@ impl<T: Args> Keyspaces<T> {
     fn common(&self) -> &Common<T> {
         match &self.command {
             None => &self.common,
-            Some(Command::List(common) | Command::Delete { common, .. }) => common,
+            Some(Command::List(common) | Command::Delete { common, .. } | Command::Import { common, .. }) => common,
             Some(Command::Create(new) | Command::Change(new)) => &new.common,
         }
     }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use annulus_client::admin::{Plan, PlannedMove};
+use annulus_api::plan::ChangeReason;
+use annulus_client::admin::{HistoryEvent, Plan, PlannedMove};
 use annulus_client::{MemberId, state_text};
 use indicatif::BinaryBytes;
 
@@ -13,9 +14,17 @@ pub const LISTED: usize = 20;
 /// Gate of moves that wait for a free slot.
 const MOVE_SLOTS: &str = "move-slots";
 
-/// Formats the summary, the first `listed` moves, and their gates.
-pub fn text(plan: &Plan, listed: usize) -> Vec<String> {
+/// Returns the explanation of moves that the store has started by itself. `history` starts with the newest event.
+pub fn reason<'a>(plan: &Plan, history: &'a [HistoryEvent]) -> Option<&'a str> {
+    let is_cause = |event: &&HistoryEvent| event.epoch <= plan.epoch && event.reason != ChangeReason::Moves.name();
+    let cause = history.iter().find(is_cause).filter(|_| !plan.settled)?;
+    (cause.reason == ChangeReason::Balance.name()).then_some(&cause.message)
+}
+
+/// Formats the summary, the [`reason`], the first `listed` moves, and their gates.
+pub fn text(plan: &Plan, reason: Option<&str>, listed: usize) -> Vec<String> {
     let mut lines = vec![summary(plan)];
+    lines.extend(reason.map(str::to_owned));
     if plan.moves.is_empty() {
         return lines;
     }
@@ -183,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_plan_shows_members_bytes_time_and_gates() {
-        let lines = text(&plan(|_| {}), 2);
+        let lines = text(&plan(|_| {}), None, 2);
         assert_eq!(lines[0], "30 moves left, 1 in progress: 2.00 KiB to copy at 1.00 KiB/s, about 2 s left (epoch 13)");
         let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         assert_eq!(words(&lines[3]), ["6", "node-1", "node-2", "copying", "512", "B", "of", "1.00", "KiB"]);
@@ -195,7 +204,7 @@ mod tests {
     #[test]
     fn members_with_the_same_name_are_shown_with_their_ids() {
         let replaced = plan(|plan| plan["members"][1]["name"] = json!("node-1"));
-        let lines = text(&replaced, 1);
+        let lines = text(&replaced, None, 1);
         assert!(lines[3].contains("node-1 (0000000000000001)  node-1 (0000000000000002)"), "{}", lines[3]);
     }
 
@@ -212,7 +221,7 @@ mod tests {
         let last = plan(|plan| (plan["moves_left"], plan["moves"]) = (json!(0), json!([])));
         assert_eq!(progress_text(&last), "node-1 is leaving, node-2 is joining");
         let settled = plan(|plan| (plan["settled"], plan["moves"]) = (json!(true), json!([])));
-        assert_eq!(text(&settled, 9), ["settled: all replicas are in place (epoch 13)"]);
+        assert_eq!(text(&settled, None, 9), ["settled: all replicas are in place (epoch 13)"]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use annulus_api::problem::Kind;
 use annulus_api::route::Route;
-use annulus_client::admin::Plan;
+use annulus_client::admin::{HistoryEvent, Plan};
 use annulus_crds::security::{Clients, TlsClients, TlsMembers};
 use http::StatusCode;
 use serde::Deserialize;
@@ -38,6 +38,11 @@ pub(crate) struct Members<'a> {
     cluster: &'a Cluster,
     /// Created on first use. A missing permission is remembered too.
     credentials: Mutex<Option<Result<Credentials, Error>>>,
+}
+
+#[derive(Deserialize)]
+struct History {
+    events: Vec<HistoryEvent>,
 }
 
 #[derive(Deserialize)]
@@ -78,6 +83,11 @@ impl<'a> Members<'a> {
     /// The store's own plan.
     pub(crate) async fn plan(&self) -> Result<Plan, Error> {
         self.get_from_any(ADMIN_PORT, Route::AdminPlan.path()).await
+    }
+
+    /// The last changes of the map, newest first.
+    pub(crate) async fn history(&self) -> Result<Vec<HistoryEvent>, Error> {
+        self.get_from_any(ADMIN_PORT, Route::AdminHistory.path()).await.map(|History { events }| events)
     }
 
     /// Number of locks that each owner holds.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use annulus_command::exit::Failure;
 use annulus_command::output;
+use annulus_crds::StorageKeyspace;
 use annulus_crds::security::split_reference;
 use annulus_crds::{inject, labels};
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -90,6 +91,9 @@ impl Store {
 
 /// Pods that ask for a sidecar and have none, with the cluster that they ask for.
 async fn requesting(server: &Server, default: Option<&str>) -> Result<Vec<(Pod, String)>, Failure> {
+    // Without the CRD or the permission, only the other annotation counts.
+    let api = Api::<StorageKeyspace>::namespaced(server.client.clone(), &server.namespace);
+    let keyspaces = with_timeout(api.list(&ListParams::default())).await.map(|list| list.items).unwrap_or_default();
     let api = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
     let selector = format!("!{},{}!={}", inject::SIDECAR, labels::MANAGED_BY, labels::MANAGER);
     let mut parameters = ListParams::default().labels(&selector).limit(PAGE);
@@ -97,7 +101,9 @@ async fn requesting(server: &Server, default: Option<&str>) -> Result<Vec<(Pod, 
     loop {
         let page = server.read("list pods", api.list(&parameters)).await?;
         searched += page.items.len();
-        requesting.extend(page.items.into_iter().filter_map(|pod| wanted(&pod, default).map(|cluster| (pod, cluster))));
+        requesting.extend(
+            page.items.into_iter().filter_map(|pod| wanted(&pod, default, &keyspaces).map(|cluster| (pod, cluster))),
+        );
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) if searched < MAX_PODS => parameters = parameters.continue_token(&token),
             _ => return Ok(requesting),
@@ -107,7 +113,7 @@ async fn requesting(server: &Server, default: Option<&str>) -> Result<Vec<(Pod, 
 
 /// Returns the cluster whose sidecar a pod requests. `None` if the pod requests none, has terminated, or cannot have
 /// one.
-fn wanted(pod: &Pod, default: Option<&str>) -> Option<String> {
+fn wanted(pod: &Pod, default: Option<&str>, keyspaces: &[StorageKeyspace]) -> Option<String> {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let has_ended = matches!(phase, Some("Succeeded" | "Failed")) || pod.metadata.deletion_timestamp.is_some();
     let spec = pod.spec.as_ref();
@@ -115,7 +121,13 @@ fn wanted(pod: &Pod, default: Option<&str>) -> Option<String> {
     if has_ended || system == Some("windows") || pod.annotations().contains_key(MIRROR) {
         return None;
     }
-    let wanted = pod.annotations().get(inject::INJECT).map(String::as_str).or(default)?;
+    let keyspace = keyspaces.iter().find(|it| it.metadata.name.as_ref() == pod.annotations().get(inject::KEYSPACE));
+    let wanted = pod
+        .annotations()
+        .get(inject::INJECT)
+        .or(keyspace.map(|it| &it.spec.cluster))
+        .map(String::as_str)
+        .or(default)?;
     (wanted != inject::NEVER).then(|| wanted.to_owned())
 }
 
@@ -196,23 +208,23 @@ mod tests {
 
     #[test]
     fn the_pod_annotation_overrides_the_namespace_label() {
-        assert_eq!(wanted(&pod(|_| {}), Some("other")).as_deref(), Some("demo"));
+        assert_eq!(wanted(&pod(|_| {}), Some("other"), &[]).as_deref(), Some("demo"));
         let plain = pod(|pod| pod["metadata"]["annotations"] = json!({}));
-        assert_eq!((wanted(&plain, Some("other")).as_deref(), wanted(&plain, None)), (Some("other"), None));
-        assert_eq!(wanted(&plain, Some("false")), None);
+        assert_eq!((wanted(&plain, Some("other"), &[]).as_deref(), wanted(&plain, None, &[])), (Some("other"), None));
+        assert_eq!(wanted(&plain, Some("false"), &[]), None);
         assert_eq!(
-            wanted(&pod(|pod| pod["metadata"]["annotations"]["annulus.dev/inject"] = json!("false")), None),
+            wanted(&pod(|pod| pod["metadata"]["annotations"]["annulus.dev/inject"] = json!("false")), None, &[]),
             None
         );
     }
 
     #[test]
     fn pods_that_can_not_have_a_sidecar_are_not_listed() {
-        assert_eq!(wanted(&pod(|pod| pod["status"]["phase"] = json!("Succeeded")), None), None);
-        assert_eq!(wanted(&pod(|pod| pod["spec"]["os"] = json!({"name": "windows"})), None), None);
-        assert_eq!(wanted(&pod(|pod| pod["metadata"]["annotations"][MIRROR] = json!("x")), None), None);
+        assert_eq!(wanted(&pod(|pod| pod["status"]["phase"] = json!("Succeeded")), None, &[]), None);
+        assert_eq!(wanted(&pod(|pod| pod["spec"]["os"] = json!({"name": "windows"})), None, &[]), None);
+        assert_eq!(wanted(&pod(|pod| pod["metadata"]["annotations"][MIRROR] = json!("x")), None, &[]), None);
         let ends = pod(|pod| pod["metadata"]["deletionTimestamp"] = json!("2026-01-02T03:04:05Z"));
-        assert_eq!(wanted(&ends, None), None);
+        assert_eq!(wanted(&ends, None, &[]), None);
     }
 
     #[test]

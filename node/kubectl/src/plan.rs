@@ -23,10 +23,12 @@ pub(crate) async fn run(server: &Server, arguments: &args::Plan) -> Result<(), F
         None => lines.push("the operator has not checked it yet".to_owned()),
         Some(_) => lines.extend(status::next(operator_plan)),
     }
-    match Members::of(server, &cluster).plan().await {
+    let members = Members::of(server, &cluster);
+    match members.plan().await {
         Ok(plan) => {
+            let history = if plan.settled { Vec::new() } else { members.history().await.unwrap_or_default() };
             lines.push(String::new());
-            lines.extend(plan::text(&plan, plan::LISTED));
+            lines.extend(plan::text(&plan, plan::reason(&plan, &history), plan::LISTED));
         }
         Err(why) => {
             // Fall back to the operator's summary.

@@ -61,7 +61,12 @@ func newPair(t *testing.T, seed uint64) *pair {
 	p := &pair{T: t, generator: generator{Rand: rand.New(rand.NewPCG(seed, 0)), revision: 1}, outcomes: map[string]int{}}
 	// An election could give a write an unknown outcome. A busy machine must not cause one.
 	for side, store := range []*servers.Store{etcd, servers.ForTest(t, "ANNULUS_ELECTION_TIMEOUT=5s")} {
-		for _, address := range store.Addresses() {
+		addresses := store.Addresses()
+		// A store with three members is Annulus.
+		if len(addresses) > 1 {
+			addresses = append(addresses, must(store.StartSidecar()))
+		}
+		for _, address := range addresses {
 			connection := must(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy()))
 			t.Cleanup(func() { connection.Close() })
 			p.sides[side] = append(p.sides[side], endpoint{address, connection})

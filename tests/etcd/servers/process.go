@@ -63,6 +63,18 @@ func (m *Member) Kill() error {
 	return nil
 }
 
+// Signal sends a signal to the process.
+func (m *Member) Signal(signal os.Signal) error {
+	return m.process.Process.Signal(signal)
+}
+
+// Wait waits until the process has exited, with any status.
+func (m *Member) Wait() error {
+	_, err := m.process.Process.Wait()
+	m.process = nil
+	return err
+}
+
 // AwaitReads waits until the member serves a linearizable read.
 func (m *Member) AwaitReads() error {
 	return Until(func() error { return send("POST", m.Address+"/v3/kv/range", map[string]string{"key": "AA=="}, nil) })

@@ -12,9 +12,12 @@ import (
 // Store is an empty store in a temporary folder.
 type Store struct {
 	Members []*Member
+	// TLSAddress is the second address of an etcd with a certificate.
+	TLSAddress string
 
-	folder  string
-	sockets []int
+	sidecars []*Member
+	folder   string
+	sockets  []int
 }
 
 // StartTested starts three members of the program in ANNULUS_BIN, with additional environment variables.
@@ -30,11 +33,15 @@ func StartTested(settings ...string) (*Store, error) {
 	return start(9, func(store *Store, addresses []string) error { return store.startAnnulus(program, addresses, settings) })
 }
 
-// StartEtcd starts an etcd with one member.
-func StartEtcd(program string) (*Store, error) {
-	return start(2, func(store *Store, addresses []string) error {
-		client, peer := "http://"+addresses[0], "http://"+addresses[1]
-		return store.add("etcd", addresses[0], []string{program}, []string{
+// StartEtcd starts an etcd with one member. With the files of a certificate, its key and its CA, it also listens at TLSAddress.
+func StartEtcd(program string, files ...string) (*Store, error) {
+	return start(3, func(store *Store, addresses []string) error {
+		client, peer, command := "http://"+addresses[0], "http://"+addresses[1], []string{program}
+		if len(files) > 0 {
+			store.TLSAddress, client = addresses[2], client+",https://"+addresses[2]
+			command = append(command, "--cert-file", files[0], "--key-file", files[1], "--trusted-ca-file", files[2], "--client-cert-auth")
+		}
+		return store.add("etcd", addresses[0], command, []string{
 			"ETCD_DATA_DIR=" + filepath.Join(store.folder, "etcd"), "ETCD_UNSAFE_NO_FSYNC=true", "ETCD_LOG_LEVEL=error",
 			"ETCD_LISTEN_CLIENT_URLS=" + client, "ETCD_ADVERTISE_CLIENT_URLS=" + client,
 			"ETCD_LISTEN_PEER_URLS=" + peer, "ETCD_INITIAL_ADVERTISE_PEER_URLS=" + peer, "ETCD_INITIAL_CLUSTER=default=" + peer,
@@ -65,13 +72,30 @@ func (s *Store) StopAfter(t testing.TB) {
 // Stop kills all members and deletes their data. It returns an error if a member had already exited.
 func (s *Store) Stop() error {
 	var err error
-	for _, member := range s.Members {
+	for _, member := range append(s.sidecars, s.Members...) {
 		err = errors.Join(err, member.Kill())
 	}
 	for _, socket := range s.sockets {
 		err = errors.Join(err, syscall.Close(socket))
 	}
 	return errors.Join(err, os.RemoveAll(s.folder))
+}
+
+// StartSidecar starts a sidecar for the keyspace `default`, and returns its address. It knows only the first member.
+func (s *Store) StartSidecar() (string, error) {
+	address, err := s.reservePort()
+	if err != nil {
+		return "", err
+	}
+	command := []string{
+		os.Getenv("ANNULUS_BIN"), "sidecar", "--listen=0", "--endpoint", s.Members[0].Address, "--keyspace=default", "--etcd-listen", address,
+	}
+	sidecar := &Member{Address: address, command: command, log: filepath.Join(s.folder, "sidecar.log")}
+	s.sidecars = append(s.sidecars, sidecar)
+	if err := sidecar.Start(); err != nil {
+		return "", err
+	}
+	return address, sidecar.AwaitReads()
 }
 
 // Addresses returns the client address of each member.

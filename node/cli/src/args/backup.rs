@@ -156,6 +156,12 @@ pub(crate) struct RestoreBackup {
     /// With --keyspace: replace an existing keyspace. It serves until the restored one is complete, and is then deleted
     #[arg(long, requires = "keyspace", conflicts_with_all = ["prefix", "skip_if_restored"])]
     pub(crate) replace: bool,
+    /// With --replace: fail unless the existing keyspace has this id, so that a repeated command can't restore it twice
+    #[arg(long, value_name = "ID", requires = "replace")]
+    pub(crate) if_id: Option<u64>,
+    /// With --keyspace: give the restored keyspace this quota, and fail if its keys exceed it
+    #[arg(long, value_parser = input::size, value_name = "SIZE", requires = "keyspace")]
+    pub(crate) quota: Option<u64>,
     /// Show the state that would be restored, and all warnings. This changes nothing, and needs no store
     #[arg(long)]
     pub(crate) dry_run: bool,

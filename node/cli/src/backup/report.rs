@@ -13,12 +13,14 @@ pub(super) struct Report {
 
 /// Chooses the exit code and the remedy for an error of a backup or a restore.
 pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
-    use annulus_backup_coordinator::Error::{InvalidPartitions, OtherStore, Repository, Store, StoreTooOld};
+    use annulus_backup_coordinator::Error::{
+        InvalidPartitions, KeyspaceReplaced, OtherStore, Repository, Store, StoreTooOld,
+    };
     match error {
         Store(error) => error.into(),
         Repository(error) => repository_failure(error),
         OtherStore { .. } => Failure::Usage(error.to_string()),
-        InvalidPartitions | StoreTooOld => Failure::Refused(error.to_string()),
+        InvalidPartitions | StoreTooOld | KeyspaceReplaced => Failure::Refused(error.to_string()),
     }
 }
 

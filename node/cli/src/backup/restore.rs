@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use annulus_backup::{Point, Repository, Surprise, Target, format_time};
-use annulus_backup_coordinator::restore::{self, Keyspace, Prefix, Request, Restored};
+use annulus_backup_coordinator::restore::{self, Keyspace, Prefix, Replaces, Request, Restored};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, keys, span};
 use annulus_command::{eprintln, input};
@@ -112,6 +112,16 @@ async fn restore_keyspace(
              with --dry-run in place of --keyspace; nothing was changed"
         )));
     };
+    let mut summary = *summary;
+    if let Some(quota_bytes) = arguments.quota {
+        summary.settings.quota_bytes = quota_bytes;
+        if summary.bytes > quota_bytes {
+            let (needed, quota) = (size(summary.bytes), size(quota_bytes));
+            return Err(Failure::Usage(format!(
+                "`{name}` has {needed} as of {time}, and the quota is {quota}; raise the quota; nothing was changed"
+            )));
+        }
+    }
     if summary.keys == 0 {
         eprintln!("annulus: `{name}` has no keys as of {time}; --time or --name selects an earlier state");
     }
@@ -120,8 +130,10 @@ async fn restore_keyspace(
         repository.check_packs(&point.backup).await.map_err(repository_failure)?;
         (format!("would restore {what}; nothing was changed"), None)
     } else {
-        let (store, keyspace) = (open::store(&arguments.store).await?, Keyspace { origin, summary, into });
-        let restored = restore::restore_keyspace(&store, (repository, &point), keyspace, arguments.replace, &Stderr);
+        let (store, keyspace) = (open::store(&arguments.store).await?, Keyspace { origin, summary: &summary, into });
+        let replaces =
+            if arguments.replace { arguments.if_id.map_or(Replaces::Any, Replaces::Id) } else { Replaces::None };
+        let restored = restore::restore_keyspace(&store, (repository, &point), keyspace, replaces, &Stderr);
         let (revision, unrecorded) = restored.await.map_err(failure)?;
         surprises.extend(unrecorded);
         (format!("restored {what}; its revision is {revision}"), Some(revision))

@@ -1,0 +1,152 @@
+//! One HTTP/2 connection, and the start of a call on it.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_etcd::{Format, Status};
+use annulus_tls::Connector;
+use bytes::Bytes;
+use futures_util::stream::poll_fn;
+use http::header::{CONTENT_TYPE, TE};
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// Unread bytes of one call.
+const STREAM_WINDOW: u32 = 256 * 1024;
+/// Calls that are not read must not use up the window of the others.
+const CONNECTION_WINDOW: u32 = 1 << 30;
+
+/// The reason why a call has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// The server has not received the request.
+    #[error("{0}")]
+    NotSent(String),
+    /// The connection broke, and the server may have applied the request.
+    #[error("{0}")]
+    Broken(String),
+    /// The server returned an error.
+    #[error(transparent)]
+    Status(#[from] Status),
+}
+
+/// The times after which a silent server counts as failed.
+#[derive(Debug, Clone, Copy)]
+pub struct Pings {
+    pub interval: Duration,
+    /// Also the limit for opening a connection.
+    pub timeout: Duration,
+    /// Whether a connection without calls sends pings. etcd closes such a connection.
+    pub while_idle: bool,
+}
+
+/// The head of a request.
+#[derive(Debug, Clone)]
+pub struct Call {
+    pub path: String,
+    pub format: Format,
+    pub headers: HeaderMap,
+}
+
+/// A connection. It closes when all its clones and calls are dropped.
+#[derive(Debug, Clone)]
+pub struct Link {
+    address: Arc<Authority>,
+    scheme: Scheme,
+    sender: SendRequest<BoxBody<Bytes, Infallible>>,
+}
+
+impl Link {
+    pub(crate) async fn open(address: &Authority, tls: Option<&Connector>, pings: Pings) -> Result<Self, Failure> {
+        let opening = async {
+            let stream = TcpStream::connect(address.as_str()).await.map_err(|error| error.to_string())?;
+            stream.set_nodelay(true).map_err(|error| error.to_string())?;
+            let Some(tls) = tls else { return handshake(stream, pings).await };
+            let stream = tls.connect(address.host(), stream).await.map_err(|error| {
+                format!("the TLS handshake failed: {}", annulus_tls::explain(&error).unwrap_or(error.to_string()))
+            })?;
+            handshake(stream, pings).await
+        };
+        let opened = timeout(pings.timeout, opening).await;
+        let sender = opened.unwrap_or_else(|_| Err(format!("no connection within {:?}", pings.timeout)));
+        let sender = sender.map_err(|reason| Failure::NotSent(format!("{address}: {reason}")))?;
+        Ok(Self {
+            address: Arc::new(address.clone()),
+            scheme: if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP },
+            sender,
+        })
+    }
+
+    /// Returns the address of the server.
+    pub fn address(&self) -> &Authority {
+        &self.address
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.address, &other.address)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Starts a call with a complete body.
+    pub async fn send(&self, call: &Call, body: Bytes) -> Result<Response<Incoming>, Failure> {
+        self.start(call, Full::new(body).boxed()).await
+    }
+
+    /// Starts a call whose requests follow. They end when their sender is dropped.
+    pub async fn stream(
+        &self,
+        call: &Call,
+        mut requests: mpsc::Receiver<Bytes>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let frames = poll_fn(move |context| requests.poll_recv(context).map(|part| Some(Ok(Frame::data(part?)))));
+        self.start(call, StreamBody::new(frames).boxed()).await
+    }
+
+    async fn start(&self, call: &Call, body: BoxBody<Bytes, Infallible>) -> Result<Response<Incoming>, Failure> {
+        let uri = Uri::builder().scheme(self.scheme.clone()).authority(self.address().clone());
+        let mut request = Request::new(body);
+        *request.uri_mut() = uri.path_and_query(&call.path).build().map_err(Status::invalid)?;
+        *request.method_mut() = if matches!(&*call.path, "/version" | "/health") { Method::GET } else { Method::POST };
+        *request.headers_mut() = call.headers.clone();
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(call.format.content_type()));
+        request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+        self.sender.clone().try_send_request(request).await.map_err(|mut error| match error.take_message() {
+            Some(_) => Failure::NotSent(format!("{}: the connection is closed", self.address)),
+            None => broken(&self.address, &error.into_error()),
+        })
+    }
+}
+
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    pings: Pings,
+) -> Result<SendRequest<BoxBody<Bytes, Infallible>>, String> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.timer(TokioTimer::new()).keep_alive_while_idle(pings.while_idle);
+    builder.keep_alive_interval(pings.interval).keep_alive_timeout(pings.timeout);
+    builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+    // Each call reports the failure of its connection.
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+/// Describes the innermost cause of a failed connection.
+pub(crate) fn broken(address: &Authority, error: &hyper::Error) -> Failure {
+    let causes = std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
+    Failure::Broken(format!("{address}: the connection broke ({})", causes.last().unwrap_or(error)))
+}

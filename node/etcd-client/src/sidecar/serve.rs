@@ -1,0 +1,133 @@
+//! Reads a call of the application, and passes it to its handler.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_etcd::messages::{AuthStatusResponse, Member, MemberListResponse, ResponseHeader};
+use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
+use annulus_http::{Body, Connection, Exchange, Kind, Memory, Problem, Response, upload};
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Request, Version};
+use hyper::body::Incoming;
+use tokio::sync::watch;
+
+use super::sessions::{KeepAlives, Observer, Session};
+use super::single::{self, success};
+use super::streams::{self, Requests};
+use super::upstream::Upstream;
+use super::watches::Watches;
+
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state of the handlers.
+#[derive(Clone)]
+pub(super) struct Port {
+    pub(super) upstream: Arc<Upstream>,
+    pub(super) address: SocketAddr,
+    pub(super) stop: watch::Receiver<bool>,
+}
+
+impl Port {
+    pub(super) async fn respond(
+        self,
+        connection: Arc<Connection>,
+        request: Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let exchange = Exchange::new(&connection, &request);
+        let (parts, body) = request.into_parts();
+        let (method, format) = Method::of(parts.uri.path()).unwrap_or((Method::Other, Format::Json));
+        let format = if parts.version == Version::HTTP_2 { format } else { Format::Json };
+        let result = self.handle(&exchange, (method, format), &parts, body).await;
+        self.upstream.metrics.count(method, result.as_ref().err());
+        if result.is_err() {
+            exchange.linger();
+        }
+        let closes = exchange.fault().is_some();
+        let response = result.unwrap_or_else(|status| status.to_response(format, method).map(Body::from));
+        Ok(exchange.finish(Ok(response), closes))
+    }
+
+    async fn handle(
+        &self,
+        exchange: &Exchange<'_>,
+        (method, format): (Method, Format),
+        parts: &Parts,
+        body: Incoming,
+    ) -> Result<Response, Status> {
+        let path = parts.uri.path();
+        if let Some(fault) = exchange.fault() {
+            return Err(status_of(&fault.into()));
+        }
+        if method == Method::Other || Method::of(path) != Some((method, format)) {
+            return Err(unimplemented(path, format));
+        }
+        if parts.method != http::Method::POST && !matches!(method, Method::Version | Method::Health) {
+            return Err(Status::new(Code::Unimplemented, "this path accepts only POST"));
+        }
+        let session: Box<dyn Session> = match method {
+            Method::Watch => Box::new(Watches::new(format)),
+            Method::KeepAlive => Box::new(KeepAlives::new(format)),
+            Method::Observe => Box::new(Observer::new(format)),
+            _ => {
+                let request = self.read(body).await?;
+                return self.respond_once(exchange, (method, format), path, request).await;
+            }
+        };
+        // With HTTP/1, the requests must end before the responses start.
+        let requests = match parts.version {
+            Version::HTTP_2 => Requests::new(format, Bytes::new(), Some(body)),
+            _ => Requests::new(format, self.read(body).await?, None),
+        };
+        let needs_leader = parts.headers.get(format.leader_header()).is_some_and(|value| value == "true");
+        let call = streams::Call { path: path.to_owned(), format, needs_leader };
+        streams::start(Arc::clone(&self.upstream), call, session, requests, self.stop.clone()).await
+    }
+
+    async fn respond_once(
+        &self,
+        exchange: &Exchange<'_>,
+        (method, format): (Method, Format),
+        path: &str,
+        request: Bytes,
+    ) -> Result<Response, Status> {
+        let header = Some(ResponseHeader::default());
+        match method {
+            // Some programs continue with the addresses in this list.
+            Method::MemberList => {
+                let (name, client_urls) = ("annulus-sidecar".to_owned(), vec![format!("http://{}", self.address)]);
+                let members = vec![Member { id: 1, name, peer_urls: Vec::new(), client_urls }];
+                Ok(success(format, format.single(&MemberListResponse { header, members }).into()))
+            }
+            Method::Authenticate => Err(Status::AUTH_NOT_ENABLED),
+            Method::AuthStatus => Ok(success(
+                format,
+                format.single(&AuthStatusResponse { header, enabled: false, auth_revision: 1 }).into(),
+            )),
+            _ => {
+                // A waiting call has a small response, and must not delay the call that ends its wait.
+                if !matches!(method, Method::Lock | Method::Campaign) {
+                    exchange.take_turn().await;
+                }
+                single::forward(&self.upstream, (method, format), path, request).await
+            }
+        }
+    }
+
+    async fn read(&self, body: Incoming) -> Result<Bytes, Status> {
+        let memory = Memory { quota: self.upstream.memory.clone(), server: "sidecar" };
+        let limits = upload::Limits { bytes: MAX_JSON_BYTES, memory: &memory, timeout: BODY_TIMEOUT };
+        let (bytes, reservation) = upload::read(body, limits).await.map_err(|problem| status_of(&problem))?;
+        Ok(reservation.hold(bytes))
+    }
+}
+
+fn status_of(problem: &Problem) -> Status {
+    match problem.kind() {
+        Kind::BodyTooLarge => Status::TOO_LARGE,
+        Kind::Overloaded => Status::TOO_MANY_REQUESTS,
+        _ => Status::new(Code::InvalidArgument, problem.detail().to_owned()),
+    }
+}

@@ -1,0 +1,233 @@
+//! The task of one stream. It connects the application with one member after another.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_etcd::{Code, Format, Splitter, Status, success_trailers};
+use annulus_http::response::content;
+use annulus_http::{Patience, Reservation, Response, Sink, Trailers};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::sessions::{Action, Session};
+use super::upstream::{RETRY_FOR, Upstream, pause, status_of};
+use crate::link::{Failure, Link};
+use crate::responses::{Piece, Responses};
+
+/// Time for the first urgent response, before another member is tried. It doubles with each attempt.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// A connection that has lasted this long counts as working, also without a response.
+const STABLE_AFTER: Duration = Duration::from_secs(3);
+
+/// The head of the application's call.
+pub(super) struct Call {
+    pub(super) path: String,
+    pub(super) format: Format,
+    /// Whether the stream must end while the keyspace has no leader.
+    pub(super) needs_leader: bool,
+}
+
+/// The requests of the application.
+pub(super) struct Requests {
+    splitter: Splitter,
+    body: Option<Incoming>,
+    has_ended: bool,
+}
+
+struct Stream {
+    upstream: Arc<Upstream>,
+    call: Call,
+    session: Box<dyn Session>,
+    requests: Requests,
+    sink: Sink,
+    /// Reports the first accepted connection, so that an earlier error can have an HTTP status.
+    started: Option<oneshot::Sender<Result<(), Status>>>,
+    memory: Reservation,
+    /// Consecutive attempts without a response for the application, and the time of the first failure.
+    failures: (u32, Instant),
+    /// Set within a large response: whether the application gets it.
+    forwards_rest: Option<bool>,
+}
+
+impl Requests {
+    pub(super) fn new(format: Format, start: Bytes, body: Option<Incoming>) -> Self {
+        let mut splitter = Splitter::new(format);
+        splitter.push(start);
+        Self { splitter, body, has_ended: false }
+    }
+
+    /// Returns a message, or `None` after a part of one and at the end. Cancelling it loses nothing.
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        if let Some(message) = self.splitter.pop()? {
+            return Ok(Some(message));
+        }
+        let Some(body) = &mut self.body else {
+            self.has_ended = true;
+            let is_complete = self.splitter.buffered() == 0;
+            return if is_complete { Ok(None) } else { Err(Status::invalid("the last request is incomplete")) };
+        };
+        match body.frame().await.transpose().map_err(Status::invalid)? {
+            Some(frame) => self.splitter.push(frame.into_data().unwrap_or_default()),
+            None => self.body = None,
+        }
+        Ok(None)
+    }
+}
+
+/// Starts the task, and waits until a member has accepted the stream.
+pub(super) async fn start(
+    upstream: Arc<Upstream>,
+    call: Call,
+    session: Box<dyn Session>,
+    requests: Requests,
+    mut stop: watch::Receiver<bool>,
+) -> Result<Response, Status> {
+    let (place, memory) = upstream.streams.take(1).zip(upstream.memory.take(0)).ok_or(Status::TOO_MANY_REQUESTS)?;
+    let (sink, body) = Sink::new(Patience { places: upstream.streams.clone(), memory: upstream.memory.clone() });
+    let ((started, has_started), (trailers, later), format) = (oneshot::channel(), oneshot::channel(), call.format);
+    let (started, failures) = (Some(started), (0, Instant::now()));
+    let mut stream = Stream {
+        upstream,
+        call,
+        session,
+        requests,
+        sink: sink.clone(),
+        started,
+        memory,
+        failures,
+        forwards_rest: None,
+    };
+    tokio::spawn(async move {
+        let result = tokio::select! {
+            () = sink.closed() => return,
+            _ = stop.wait_for(|stop| *stop) => Err(Status::STOPPED),
+            result = stream.run() => result,
+        };
+        match (stream.started.take(), format, result) {
+            (Some(started), _, result) => drop(started.send(result)),
+            (None, Format::Grpc, result) => {
+                drop(trailers.send(result.map_or_else(|it| it.to_trailers(), |()| success_trailers())))
+            }
+            (None, Format::Json, Err(status)) => sink.send(status.to_json_line()).await,
+            (None, Format::Json, Ok(())) => {}
+        }
+        drop(place);
+    });
+    has_started.await.unwrap_or(Err(Status::STOPPED))?;
+    Ok(content(
+        format.content_type(),
+        if format == Format::Grpc { body.with_trailers(Trailers::Later(later)) } else { body },
+    ))
+}
+
+impl Stream {
+    async fn run(&mut self) -> Result<(), Status> {
+        let mut unsent = VecDeque::new();
+        loop {
+            let (began, link) = (Instant::now(), self.upstream.channel.link().await);
+            let failure = match &link {
+                Ok(link) => match self.relay(link, unsent).await {
+                    Ok(result) => return result,
+                    Err(failure) => failure,
+                },
+                Err(failure) => failure.clone(),
+            };
+            let was_stable = link.is_ok() && began.elapsed() > STABLE_AFTER && !self.session.is_urgent();
+            if self.failures.0 == 0 || was_stable {
+                self.failures = (0, Instant::now());
+            }
+            self.failures.0 += 1;
+            let is_rejected = matches!(&failure, Failure::Status(status) if status.code == Code::Unauthenticated);
+            if !self.upstream.is_temporary(link.as_ref().ok(), &failure) || self.forwards_rest.take() == Some(true) {
+                return Err(status_of(failure));
+            }
+            if self.failures.1.elapsed() > RETRY_FOR && (self.call.needs_leader || is_rejected) {
+                return Err(if is_rejected { status_of(failure) } else { Status::NO_LEADER });
+            }
+            unsent = self.session.resume()?.into();
+            self.upstream.metrics.retries.inc();
+            sleep(pause(self.failures.0)).await;
+        }
+    }
+
+    /// Runs the stream at one member. Returns the result of the whole stream, or the failure of the member.
+    async fn relay(&mut self, link: &Link, mut unsent: VecDeque<Bytes>) -> Result<Result<(), Status>, Failure> {
+        let (upstream, (sender, receiver)) = (Arc::clone(&self.upstream), mpsc::channel(16));
+        let (call, mut sender, mut responses) =
+            (upstream.call(&self.call.path, self.call.format), Some(sender), None::<Responses>);
+        let mut opening = pin!(async {
+            Responses::of(link, link.stream(&call, receiver).await?, call.format, upstream.limits()).await
+        });
+        let mut calm_at = Instant::now();
+        loop {
+            sender.take_if(|_| unsent.is_empty() && self.requests.has_ended);
+            let (is_urgent, patience) = (self.session.is_urgent(), PATIENCE * (1 << self.failures.0.min(3)));
+            tokio::select! {
+                opened = &mut opening, if responses.is_none() => {
+                    responses = Some(opened?);
+                    self.started.take().map(|started| started.send(Ok(())));
+                }
+                Some(piece) = async { Some(responses.as_mut()?.next().await) } => {
+                    match piece? {
+                        Some(piece) => if let Err(status) = self.deliver(piece).await? { return Ok(Err(status)) },
+                        None if self.requests.has_ended && self.session.is_finished() => return Ok(Ok(())),
+                        None => return Err(Status::STOPPED.into()),
+                    }
+                    calm_at = Instant::now();
+                }
+                // If the member has ended the stream, its response has the reason.
+                Some(room) = async { sender.clone()?.reserve_owned().await.ok() }, if !unsent.is_empty() => {
+                    room.send(unsent.pop_front().expect("it is not empty"));
+                }
+                request = self.requests.next(), if unsent.is_empty() && !self.requests.has_ended => {
+                    match self.accept(request) {
+                        Ok(request) => unsent.extend(request),
+                        Err(status) => return Ok(Err(status)),
+                    }
+                    calm_at = if is_urgent { calm_at } else { Instant::now() };
+                }
+                () = sleep_until(calm_at + patience), if is_urgent => {
+                    return Err(Failure::Broken(format!("{}: no response within {patience:?}", link.address())));
+                }
+            }
+        }
+    }
+
+    /// Returns the bytes to send for a request of the application.
+    fn accept(&mut self, request: Result<Option<Bytes>, Status>) -> Result<Option<Bytes>, Status> {
+        let request = request?.map(|message| self.session.request(message)).transpose()?;
+        let needed = self.session.bytes() + self.requests.splitter.buffered();
+        self.memory.shrink_to(needed);
+        let has_room = self.memory.grow(needed.saturating_sub(self.memory.amount()));
+        if has_room { Ok(request) } else { Err(Status::TOO_MANY_REQUESTS) }
+    }
+
+    async fn deliver(&mut self, piece: Piece) -> Result<Result<(), Status>, Failure> {
+        let action = match self.forwards_rest {
+            Some(true) => Action::Forward,
+            Some(false) => Action::Skip,
+            None => match self.session.response(&piece.bytes) {
+                Ok(action) => action,
+                Err(status) => return Ok(Err(status)),
+            },
+        };
+        self.forwards_rest = (!piece.ends_message).then_some(action == Action::Forward);
+        self.memory.shrink_to(self.session.bytes() + self.requests.splitter.buffered());
+        let bytes = match action {
+            Action::Forward => piece.bytes,
+            Action::Replace(bytes) => bytes,
+            Action::Skip => return Ok(Ok(())),
+            Action::Reconnect => {
+                return Err(Status::new(Code::Unavailable, "the member has no room for the watches").into());
+            }
+        };
+        self.failures.0 = 0;
+        self.sink.send(bytes).await;
+        Ok(Ok(()))
+    }
+}

@@ -1,0 +1,196 @@
+//! The hidden keyspace that an import fills.
+
+use std::time::Duration;
+
+use annulus_client::backup::LoadMode;
+use annulus_command::exit::Failure;
+use annulus_command::keyspaces::{Import, Store};
+use annulus_command::{output, troubleshooting};
+use annulus_files::units::write_size;
+use annulus_types::keyspace::{MAX_KEY_BYTES, MAX_REQUEST_BYTES, Name, Settings};
+use annulus_types::keyspace_record::{Entry, Origin, Row};
+use annulus_types::record::{LIST_BYTES, Record};
+use annulus_types::tally::Tally;
+use tokio::time::{Instant, sleep};
+
+use crate::ledger::Ledger;
+use crate::progress::Progress;
+
+/// All imports have this id, so each continues the last one. It corrects the keys of another source too.
+const RESTORE_ID: u64 = 1;
+/// A run starts this far above the steps of the previous one. The store then ignores that run, if it is still alive.
+const STEPS_PER_RUN: u64 = 1 << 32;
+const MAX_BATCH_ROWS: usize = 2048;
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of requests that keep an idle load.
+const KEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The requests of a load. Each can be repeated.
+pub trait Target: Store {
+    /// Starts or continues a load. Returns its id and its highest step.
+    fn begin(
+        &self,
+        name: &Name,
+        restore: u64,
+        mode: LoadMode,
+        settings: Settings,
+    ) -> impl Future<Output = Result<(u64, u64), Failure>>;
+
+    /// Returns a page of its rows, and the start of the next one. The first page has an empty start.
+    fn read(&self, load: &Origin, from: &str) -> impl Future<Output = Result<(Vec<Record>, Option<String>), Failure>>;
+
+    /// Writes rows, unless a higher step has begun.
+    fn write(&self, load: &Origin, step: u64, rows: &[Record]) -> impl Future<Output = Result<(), Failure>>;
+
+    /// Verifies the load, and lets it serve above this revision. Returns its revision.
+    fn finish(&self, load: &Origin, tally: Tally, above: u64) -> impl Future<Output = Result<u64, Failure>>;
+
+    /// Removes the load.
+    fn cancel(&self, load: &Origin) -> impl Future<Output = Result<(), Failure>>;
+}
+
+pub(crate) struct Load<'a, T> {
+    target: &'a T,
+    origin: Origin,
+    quota_bytes: u64,
+    step: u64,
+    /// Includes the unsent rows.
+    pub(crate) ledger: Ledger,
+    unsent: Vec<Record>,
+    unsent_bytes: usize,
+    sent_at: Instant,
+}
+
+/// Removes an unfinished import.
+pub(crate) async fn cancel(target: &impl Target, name: &Name) -> Result<(), Failure> {
+    let (id, _) = target.begin(name, RESTORE_ID, LoadMode::ImportReplace, Settings::default()).await?;
+    target.cancel(&Origin { name: name.clone(), id }).await
+}
+
+impl<'a, T: Target> Load<'a, T> {
+    /// Starts the load, or reads the rows of an interrupted one.
+    pub(crate) async fn begin(target: &'a T, arguments: &Import, progress: &Progress) -> Result<Self, Failure> {
+        let (name, settings) = (arguments.name.clone(), settings(target, arguments).await?);
+        let mode = if arguments.replace { LoadMode::ImportReplace } else { LoadMode::Import };
+        let (id, step) = target.begin(&name, RESTORE_ID, mode, settings).await?;
+        let mut load = Self {
+            target,
+            origin: Origin { name, id },
+            quota_bytes: settings.quota_bytes,
+            step: step.saturating_add(STEPS_PER_RUN),
+            ledger: Ledger::default(),
+            unsent: Vec::new(),
+            unsent_bytes: 0,
+            sent_at: Instant::now(),
+        };
+        load.send().await?;
+        let mut next = Some(String::new()).filter(|_| step > 0);
+        while let Some(from) = next {
+            let records;
+            (records, next) = retry(async || target.read(&load.origin, &from).await).await?;
+            for record in &records {
+                let Ok((_, Entry::Row(row))) = Entry::decode(record) else {
+                    return Err(Failure::Refused("the store has returned an invalid row; use --cancel".to_owned()));
+                };
+                load.ledger.apply(&row);
+            }
+            progress.show("reading the interrupted import", &output::keys(load.ledger.keys()));
+        }
+        if load.ledger.keys() > 0 {
+            progress.notice(&format!("continuing an import that has {}", output::keys(load.ledger.keys())));
+        }
+        Ok(load)
+    }
+
+    /// Writes a row or a deletion, if the load differs from it. Returns whether it does.
+    pub(crate) async fn apply(&mut self, row: Row) -> Result<bool, Failure> {
+        check_size(&row)?;
+        let before = self.ledger.bytes();
+        if !self.ledger.apply(&row) {
+            return Ok(false);
+        }
+        if self.ledger.bytes() > self.quota_bytes.max(before) {
+            return Err(Failure::Refused(format!(
+                "the source exceeds the quota of {}, and the keyspace was not changed. Raise the quota of the keyspace, or pass \
+                 --quota. The same command then continues the import",
+                write_size(self.quota_bytes)
+            )));
+        }
+        let record = Entry::Row(row).encode(&self.origin);
+        self.unsent_bytes += record.bytes();
+        self.unsent.push(record);
+        if self.unsent_bytes >= LIST_BYTES || self.unsent.len() >= MAX_BATCH_ROWS {
+            self.send().await?;
+        }
+        Ok(true)
+    }
+
+    /// Sends the unsent rows.
+    pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
+        if self.unsent.is_empty() && self.sent_at.elapsed() < KEEP_INTERVAL { Ok(()) } else { self.send().await }
+    }
+
+    /// Each batch has its own step, so a delayed copy of it can't overwrite later rows.
+    async fn send(&mut self) -> Result<(), Failure> {
+        self.step += 1;
+        retry(async || self.target.write(&self.origin, self.step, &self.unsent).await).await?;
+        (self.unsent, self.unsent_bytes, self.sent_at) = (Vec::new(), 0, Instant::now());
+        Ok(())
+    }
+
+    /// Returns the first revision of the keyspace.
+    pub(crate) async fn finish(&mut self, source_revision: u64) -> Result<u64, Failure> {
+        self.flush().await?;
+        retry(async || self.target.finish(&self.origin, self.ledger.tally(), source_revision).await).await
+    }
+}
+
+/// Returns the settings of the imported keyspace, and checks that it may be replaced.
+async fn settings(target: &impl Target, arguments: &Import) -> Result<Settings, Failure> {
+    let (list, name) = (target.list().await?, &arguments.name);
+    let settings = match list.keyspaces.iter().find(|keyspace| keyspace.name == name.as_str()) {
+        Some(found) if found.bytes > 0 && !arguments.replace => {
+            return Err(Failure::Refused(format!(
+                "the keyspace `{name}` is not empty: it has {}, and leases: {}. With --replace, the import deletes them when it \
+                 is complete. Nothing was changed.",
+                output::keys(found.keys),
+                found.leases
+            )));
+        }
+        Some(found) => Settings { quota_bytes: found.quota_bytes, history_ms: found.history_ms },
+        None if list.unavailable.is_empty() => Settings::default(),
+        None => {
+            let reason = "some partitions do not respond, so the keyspace may exist. Nothing was changed.";
+            return Err(Failure::Unavailable(reason.to_owned()).see(troubleshooting::NO_LEADER));
+        }
+    };
+    Ok(Settings { quota_bytes: arguments.quota.unwrap_or(settings.quota_bytes), ..settings })
+}
+
+fn check_size(row: &Row) -> Result<(), Failure> {
+    match row {
+        Row::Key { key, state: Some(_) } if key.len() > MAX_KEY_BYTES || row.bytes() > MAX_REQUEST_BYTES => {
+            Err(Failure::Refused(format!(
+                "the key that starts with `{}` has {} bytes, and {} with its value. The limits are {MAX_KEY_BYTES} and \
+                 {MAX_REQUEST_BYTES}. Delete or shorten it in the source. The same command then continues the import",
+                output::name(&key[..key.len().min(200)]),
+                key.len(),
+                row.bytes()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn retry<R>(request: impl AsyncFn() -> Result<R, Failure>) -> Result<R, Failure> {
+    let until = Instant::now() + RETRY_FOR;
+    loop {
+        match request().await {
+            Err(Failure::Unavailable(_) | Failure::OutcomeUnknown(_)) if Instant::now() < until => {
+                sleep(RETRY_INTERVAL).await
+            }
+            result => return result,
+        }
+    }
+}

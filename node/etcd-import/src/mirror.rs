@@ -1,0 +1,230 @@
+//! Keeps a load equal to the source.
+//!
+//! A pass reads all keys in pages, and corrects the load. Between the pages, the events of a watch move the load to a newer
+//! revision, and the next page is read at that revision. So a pass needs no old revision, and the source can compact meanwhile.
+//!
+//! # Invariants
+//!
+//! The keys before the cursor equal those of the source at `revision`. If events are lost, the cursor returns to the start.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use annulus_command::exit::Failure;
+use annulus_command::output;
+use annulus_etcd::Status;
+use annulus_etcd::messages::{DELETE, KeyValue, RangeResponse};
+use annulus_etcd_client::Failure as CallFailure;
+use annulus_types::keyspace_record::{KeyState, Row};
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use indicatif::BinaryBytes;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::load::{Load, Target};
+use crate::progress::Progress;
+use crate::source::{ALL, Source, Watch, explain};
+
+/// The number of keys in a page adapts to this size.
+const PAGE_BYTES: usize = 4 << 20;
+const FIRST_PAGE_KEYS: i64 = 64;
+const MAX_PAGE_KEYS: i64 = 4096;
+/// Time for an event that the source is known to have.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which the lag is measured.
+const LAG_INTERVAL: Duration = Duration::from_millis(250);
+const CONCURRENT_LEASES: usize = 16;
+/// TTL of a lease that has ended after the copied revision. Its keys are then deleted, as in the source.
+const ENDED_TTL_S: u64 = 2;
+
+pub(crate) struct Mirror<'a, T> {
+    source: &'a Source,
+    load: Load<'a, T>,
+    progress: &'a Progress,
+    watch: Watch,
+    revision: i64,
+    /// The first key that the current pass has not read, or `None` after a pass.
+    cursor: Option<Bytes>,
+    page_keys: i64,
+    last_put_at: Instant,
+    /// The start of the last pass, if it has found no difference.
+    compared_at: Option<Instant>,
+}
+
+/// The content of a finished import.
+pub(crate) struct Copied {
+    pub(crate) keys: u64,
+    pub(crate) leases: usize,
+    pub(crate) bytes: u64,
+    /// The revision of the source.
+    pub(crate) revision: i64,
+}
+
+impl<'a, T: Target> Mirror<'a, T> {
+    pub(crate) async fn start(source: &'a Source, load: Load<'a, T>, progress: &'a Progress) -> Result<Self, Failure> {
+        let revision = source.revision().await?;
+        let (watch, cursor, last_put_at) = (source.watch(revision + 1).await?, Some(ALL), Instant::now());
+        Ok(Self {
+            source,
+            load,
+            progress,
+            watch,
+            revision,
+            cursor,
+            page_keys: FIRST_PAGE_KEYS,
+            last_put_at,
+            compared_at: None,
+        })
+    }
+
+    /// Reads all keys, and returns the number that differed.
+    pub(crate) async fn pass(&mut self, phase: &'static str) -> Result<u64, Failure> {
+        let (began, mut differences, mut read) = (Instant::now(), 0, 0);
+        self.cursor = Some(ALL);
+        while let Some(from) = self.cursor.clone() {
+            let latest = match self.source.page(&from, self.page_keys, self.revision).await {
+                Ok(page) => {
+                    let (latest, before) =
+                        (page.header.as_ref().map_or(0, |it| it.revision), if from == ALL { 0 } else { read });
+                    read = before + page.kvs.len() as u64;
+                    let total = output::keys(before + page.count.unsigned_abs());
+                    differences += self.correct(&from, page).await?;
+                    self.progress.show(phase, &format!("{read} of {total}, {}", BinaryBytes(self.load.ledger.bytes())));
+                    latest
+                }
+                Err(CallFailure::Status(status)) if status == Status::COMPACTED => self.source.revision().await?,
+                Err(CallFailure::Status(status)) if status == Status::RESPONSE_TOO_LARGE && self.page_keys > 1 => {
+                    self.page_keys = FIRST_PAGE_KEYS.min(self.page_keys / 2);
+                    continue;
+                }
+                Err(failure) => return Err(explain(failure)),
+            };
+            self.catch_up(latest).await?;
+        }
+        self.compared_at = (differences == 0).then_some(began);
+        self.load.flush().await.map(|()| differences)
+    }
+
+    /// Makes the load equal to a page, and moves the cursor. Returns the number of keys that differed.
+    async fn correct(&mut self, from: &[u8], page: RangeResponse) -> Result<u64, Failure> {
+        let last = page.kvs.last().map(|last| &last.key[..]).filter(|_| page.more);
+        self.cursor = last.map(|last| [last, &[0]].concat().into());
+        let surplus = self.load.ledger.surplus(from, last, &Vec::from_iter(page.kvs.iter().map(|it| &it.key[..])));
+        let bytes: usize = page.kvs.iter().map(|it| it.key.len() + it.value.len()).sum();
+        let fitting = page.kvs.len().saturating_mul(PAGE_BYTES) / bytes.max(1);
+        self.page_keys = i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, MAX_PAGE_KEYS.min(2 * self.page_keys));
+        let mut differences = 0;
+        for row in surplus.into_iter().map(|key| Row::Key { key, state: None }).chain(page.kvs.into_iter().map(row_of))
+        {
+            differences += u64::from(self.load.apply(row).await?);
+        }
+        Ok(differences)
+    }
+
+    /// Applies the events up to a revision that the source has reached.
+    async fn catch_up(&mut self, revision: i64) -> Result<(), Failure> {
+        let mut is_within_revision = false;
+        while self.revision < revision || is_within_revision {
+            let response = match timeout(EVENT_TIMEOUT, self.source.next(&mut self.watch)).await {
+                Err(_) => return self.start_again("the source has not sent its changes").await,
+                Ok(response) => response?,
+            };
+            let Some(response) = response else {
+                sleep(LAG_INTERVAL).await;
+                self.watch = self.source.watch(self.revision + 1).await?;
+                continue;
+            };
+            if response.canceled {
+                return self.start_again("the source has compacted changes that were not copied yet").await;
+            }
+            // The header of a watch that lags can be ahead of its events.
+            let last = response.events.last().and_then(|event| event.kv.as_ref()).map(|it| it.mod_revision);
+            is_within_revision = response.fragment;
+            self.revision = last.filter(|_| !is_within_revision).unwrap_or(self.revision);
+            for event in response.events {
+                let item = event.kv.unwrap_or_default();
+                self.last_put_at = if event.kind == DELETE { self.last_put_at } else { Instant::now() };
+                let row = if event.kind == DELETE { Row::Key { key: item.key, state: None } } else { row_of(item) };
+                self.load.apply(row).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn start_again(&mut self, cause: &str) -> Result<(), Failure> {
+        self.progress.notice(&format!("{cause}; reading all keys again, and copying those that differ"));
+        self.revision = self.source.revision().await?;
+        self.watch = self.source.watch(self.revision + 1).await?;
+        (self.cursor, self.compared_at, self.last_put_at) = (Some(ALL), None, Instant::now());
+        Ok(())
+    }
+
+    /// Copies changes until `switched` completes.
+    pub(crate) async fn follow(&mut self, switched: impl Future<Output = ()>) -> Result<(), Failure> {
+        let mut switched = pin!(switched);
+        while (&mut switched).now_or_never().is_none() {
+            self.copy_changes("following").await?;
+        }
+        self.compared_at = None;
+        Ok(())
+    }
+
+    /// Copies changes until the source has had no put for this time. Leases can still expire.
+    pub(crate) async fn wait_for_quiet(&mut self, quiet: Duration) -> Result<(), Failure> {
+        loop {
+            self.copy_changes("waiting until the clients of the source stop writing").await?;
+            if self.last_put_at.elapsed() >= quiet {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn copy_changes(&mut self, phase: &'static str) -> Result<(), Failure> {
+        let (began, before, latest) = (Instant::now(), self.revision, self.source.revision().await?);
+        self.catch_up(latest).await?;
+        if self.cursor.is_some() {
+            self.pass("copying").await?;
+        }
+        self.load.flush().await?;
+        let (keys, behind) = (output::keys(self.load.ledger.keys()), (latest - before).max(0));
+        let lag_ms = if behind == 0 { 0 } else { (began.elapsed() + LAG_INTERVAL).as_millis() };
+        let detail = format!("revision {}, {keys}; lag: {behind} revisions, {lag_ms} ms", self.revision);
+        self.progress.show(phase, &detail);
+        sleep(LAG_INTERVAL).await;
+        Ok(())
+    }
+
+    /// Whether a pass has found no difference, and the source has had no put since its start.
+    pub(crate) fn is_compared_since_last_put(&self) -> bool {
+        self.compared_at.is_some_and(|began| self.last_put_at < began)
+    }
+
+    /// Copies the leases, and lets the keyspace serve. Also returns its first revision.
+    pub(crate) async fn finish(mut self) -> Result<(Copied, u64), Failure> {
+        let (source, attached) = (self.source, self.load.ledger.attached_leases());
+        let mut ids = BTreeSet::from_iter(source.leases().await?);
+        ids.extend(self.load.ledger.leases().chain(attached.iter().copied()));
+        let ttls = stream::iter(ids).map(async |lease| source.ttl_s(lease).await.map(|ttl_s| (lease, ttl_s)));
+        let ttls: Vec<_> = ttls.buffer_unordered(CONCURRENT_LEASES).try_collect().await?;
+        for (lease, ttl_s) in ttls {
+            let ttl_s = ttl_s.or(attached.contains(&lease).then_some(ENDED_TTL_S));
+            self.load.apply(Row::Lease { lease, ttl_ms: ttl_s.map(|ttl_s| ttl_s.saturating_mul(1000)) }).await?;
+        }
+        let (revision, ledger) = (self.load.finish(self.revision.unsigned_abs()).await?, &self.load.ledger);
+        Ok((
+            Copied {
+                keys: ledger.keys(),
+                leases: ledger.leases().len(),
+                bytes: ledger.bytes(),
+                revision: self.revision,
+            },
+            revision,
+        ))
+    }
+}
+
+fn row_of(KeyValue { key, create_revision, mod_revision, version, value, lease }: KeyValue) -> Row {
+    let [create_revision, mod_revision, version] = [create_revision, mod_revision, version].map(i64::cast_unsigned);
+    Row::Key { key, state: Some(KeyState { create_revision, mod_revision, version, lease, value }) }
+}

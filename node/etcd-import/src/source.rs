@@ -1,0 +1,255 @@
+//! Reads the etcd that is imported. Failed calls are repeated at its other endpoints.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use annulus_command::exit::Failure;
+use annulus_command::keyspaces::Import;
+use annulus_etcd::messages::{
+    AuthenticateRequest, AuthenticateResponse, Empty, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
+    RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use annulus_etcd::{Code, Format, Message, Method, Status};
+use annulus_etcd_client::{Call, Channel, Failure as CallFailure, Link, Pings, Responses, parse_endpoint};
+use annulus_http::Quota;
+use annulus_tls::{Connector, Options, Pem};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+/// etcd closes a connection that sends pings more often than every five seconds.
+const PINGS: Pings = Pings { interval: Duration::from_secs(10), timeout: Duration::from_secs(5), while_idle: false };
+const MAX_RESPONSE_BYTES: usize = 128 << 20;
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which calls are repeated, once the source has responded.
+const RETRY_FOR: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// With this as its start and its end, a range has all keys.
+pub(crate) const ALL: Bytes = Bytes::from_static(&[0]);
+
+pub(crate) struct Source {
+    channel: Channel,
+    endpoints: usize,
+    login: Option<AuthenticateRequest>,
+    token: RefCell<Option<HeaderValue>>,
+    cluster_id: Cell<Option<u64>>,
+    memory: Quota,
+}
+
+/// The changes of all keys.
+pub(crate) struct Watch {
+    link: Link,
+    responses: Responses,
+    /// Older releases of etcd end the stream with its requests.
+    _requests: mpsc::Sender<Bytes>,
+}
+
+impl Source {
+    pub(crate) fn new(arguments: &Import) -> Result<Self, Failure> {
+        let parse = |text: &String| parse_endpoint(text).map_err(|reason| Failure::Usage(format!("--from: {reason}")));
+        let (endpoints, is_https): (Vec<_>, Vec<_>) = arguments.from.iter().map(parse).collect::<Result<_, _>>()?;
+        let file = |path: &Option<_>| path.clone().map(Pem::File);
+        let identity = file(&arguments.from_cert).zip(file(&arguments.from_cert_key));
+        let options =
+            Options { ca: file(&arguments.from_ca), identity, server_name: arguments.from_server_name.clone() };
+        let uses_tls = is_https.contains(&true) || options != Options::default();
+        if uses_tls && arguments.from.iter().any(|text| text.trim().starts_with("http://")) {
+            return Err(Failure::Usage("--from: with TLS, write https:// for all endpoints".to_owned()));
+        }
+        let tls = uses_tls.then(|| Connector::for_http2(options)).transpose();
+        let tls = tls.map_err(|error| Failure::Usage(error.to_string()))?;
+        let login = arguments.from_user.clone().zip(arguments.from_password_file.as_ref()).map(|(name, path)| {
+            let text = std::fs::read_to_string(path);
+            let text = text.map_err(|error| Failure::Usage(format!("--from-password-file can't be read: {error}")))?;
+            let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
+            Ok::<_, Failure>(AuthenticateRequest { name, password })
+        });
+        Ok(Self {
+            endpoints: endpoints.len(),
+            channel: Channel::new(endpoints, tls, PINGS),
+            login: login.transpose()?,
+            token: RefCell::default(),
+            cluster_id: Cell::default(),
+            memory: Quota::new(usize::MAX / 2, Default::default()),
+        })
+    }
+
+    /// Returns the current revision.
+    pub(crate) async fn revision(&self) -> Result<i64, Failure> {
+        let request = RangeRequest { key: ALL, count_only: true, ..RangeRequest::default() };
+        let response: RangeResponse = self.call(Method::Range, &request).await.map_err(explain)?;
+        self.check(response.header.as_ref()).map_err(explain)
+    }
+
+    /// Returns the current revision, if the source responds soon. It may have been stopped.
+    pub(crate) async fn revision_once(&self) -> Option<i64> {
+        timeout(PINGS.timeout, self.revision()).await.ok()?.ok()
+    }
+
+    /// Returns the first keys from `from` on, as of a revision.
+    pub(crate) async fn page(&self, from: &Bytes, limit: i64, revision: i64) -> Result<RangeResponse, CallFailure> {
+        let request = RangeRequest { key: from.clone(), range_end: ALL, limit, revision, ..RangeRequest::default() };
+        let response: RangeResponse = self.call(Method::Range, &request).await?;
+        self.check(response.header.as_ref()).map(|_| response)
+    }
+
+    pub(crate) async fn leases(&self) -> Result<Vec<i64>, Failure> {
+        let response: LeaseLeasesResponse = self.call(Method::Leases, &Empty {}).await.map_err(explain)?;
+        Ok(response.leases.into_iter().map(|lease| lease.id).collect())
+    }
+
+    /// Returns the full TTL of a lease in seconds, or `None` if it has ended.
+    pub(crate) async fn ttl_s(&self, id: i64) -> Result<Option<u64>, Failure> {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let response: LeaseResponse = self.call(Method::TimeToLive, &request).await.map_err(explain)?;
+        Ok(u64::try_from(response.granted_ttl).ok().filter(|ttl_s| *ttl_s > 0 && response.ttl >= 0))
+    }
+
+    /// Starts a watch on all keys.
+    pub(crate) async fn watch(&self, start_revision: i64) -> Result<Watch, Failure> {
+        let create = WatchCreateRequest {
+            key: ALL,
+            range_end: ALL,
+            start_revision,
+            fragment: true,
+            ..WatchCreateRequest::default()
+        };
+        let request = Format::Grpc.single(&WatchRequest { create_request: Some(create), ..WatchRequest::default() });
+        let start = async |link: &Link, call: Call| {
+            let (sender, receiver) = mpsc::channel(1);
+            sender.try_send(request.clone()).expect("the channel is empty");
+            let response = link.stream(&call, receiver).await?;
+            let mut responses = Responses::of(link, response, Format::Grpc, (&self.memory, MAX_RESPONSE_BYTES)).await?;
+            let created: WatchResponse = responses.message().await?.ok_or(Status::STOPPED)?;
+            if created.canceled && created.compact_revision == 0 {
+                // etcd reports an expired token in this way.
+                let code = if created.cancel_reason.contains("token") {
+                    Code::Unauthenticated
+                } else {
+                    Code::PermissionDenied
+                };
+                return Err(Status::new(code, created.cancel_reason).into());
+            }
+            self.check(created.header.as_ref())?;
+            Ok(Watch { link: link.clone(), responses, _requests: sender })
+        };
+        self.retry(Method::Watch, start).await.map_err(explain)
+    }
+
+    /// Returns the next response of a watch, or `None` if it must be started again. Cancelling it loses nothing.
+    pub(crate) async fn next(&self, watch: &mut Watch) -> Result<Option<WatchResponse>, Failure> {
+        match watch.responses.message().await {
+            Err(CallFailure::Status(status)) if status == Status::RESPONSE_TOO_LARGE => Err(explain(status.into())),
+            Ok(Some(response)) => Ok(Some(response)),
+            Ok(None) | Err(_) => {
+                self.channel.abandon(&watch.link);
+                Ok(None)
+            }
+        }
+    }
+
+    async fn call<M: prost::Message + Default>(&self, method: Method, request: &dyn Message) -> Result<M, CallFailure> {
+        self.retry(method, async |link: &Link, call: Call| self.ask(link, &call, request).await).await
+    }
+
+    async fn ask<M: prost::Message + Default>(
+        &self,
+        link: &Link,
+        call: &Call,
+        request: &dyn Message,
+    ) -> Result<M, CallFailure> {
+        let response = link.send(call, Format::Grpc.single(request)).await?;
+        let mut responses = Responses::of(link, response, Format::Grpc, (&self.memory, MAX_RESPONSE_BYTES)).await?;
+        let message = responses.message().await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
+        responses.next().await.map(|_| message)
+    }
+
+    /// Before the first response, each endpoint gets one attempt, so that a mistake is reported at once.
+    async fn retry<R>(
+        &self,
+        method: Method,
+        attempt: impl AsyncFn(&Link, Call) -> Result<R, CallFailure>,
+    ) -> Result<R, CallFailure> {
+        let (until, mut failures) = (Instant::now() + RETRY_FOR, 0);
+        loop {
+            let link = self.channel.link().await;
+            let calling = async {
+                let link = link.as_ref().map_err(Clone::clone)?;
+                attempt(link, self.head(link, method).await?).await
+            };
+            let silent = || Err(CallFailure::Broken(format!("no response within {CALL_TIMEOUT:?}")));
+            let failure = match timeout(CALL_TIMEOUT, calling).await.unwrap_or_else(|_| silent()) {
+                Ok(result) => return Ok(result),
+                Err(failure) => failure,
+            };
+            match &failure {
+                // etcd ends its tokens when its users or roles change.
+                CallFailure::Status(status)
+                    if status.code == Code::Unauthenticated || status.message.contains("auth store is old") =>
+                {
+                    self.token.take().ok_or(failure.clone())?;
+                }
+                CallFailure::Status(status) if status.code != Code::Unavailable => return Err(failure),
+                _ => link.iter().for_each(|link| _ = self.channel.abandon(link)),
+            }
+            failures += 1;
+            if Instant::now() > until || (self.cluster_id.get().is_none() && failures >= self.endpoints) {
+                return Err(failure);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns the head of a call, after logging in if that is necessary.
+    async fn head(&self, link: &Link, method: Method) -> Result<Call, CallFailure> {
+        let call = |method: Method| {
+            let headers = HeaderMap::from_iter([(Format::Grpc.leader_header(), HeaderValue::from_static("true"))]);
+            Call { path: method.grpc_path().to_owned(), format: Format::Grpc, headers }
+        };
+        if let Some(login) = self.login.as_ref().filter(|_| self.token.borrow().is_none()) {
+            let token = match self.ask::<AuthenticateResponse>(link, &call(Method::Authenticate), login).await {
+                Err(CallFailure::Status(status)) if status == Status::AUTH_NOT_ENABLED => String::new(),
+                response => response?.token,
+            };
+            let mut token = HeaderValue::try_from(token).map_err(|_| Status::UNEXPECTED_OUTPUT)?;
+            token.set_sensitive(true);
+            self.token.replace(Some(token));
+        }
+        let mut call = call(method);
+        if let Some(token) = self.token.borrow().clone().filter(|token| !token.is_empty()) {
+            call.headers.insert("token", token);
+        }
+        Ok(call)
+    }
+
+    /// Checks that all responses are from the same etcd. Returns its revision.
+    fn check(&self, header: Option<&ResponseHeader>) -> Result<i64, CallFailure> {
+        let header = header.ok_or(Status::UNEXPECTED_OUTPUT)?;
+        if self.cluster_id.replace(Some(header.cluster_id)).is_some_and(|known| known != header.cluster_id) {
+            let reason =
+                "its cluster id has changed, because it was restored or the endpoints belong to several clusters";
+            return Err(Status::new(Code::FailedPrecondition, reason).into());
+        }
+        Ok(header.revision)
+    }
+}
+
+/// Adds the remedy to a failure of the source.
+pub(crate) fn explain(failure: CallFailure) -> Failure {
+    let text = |remedy| format!("the source can't be read: {failure}\n  {remedy} The keyspace was not changed.");
+    match &failure {
+        CallFailure::Status(status) if *status == Status::NO_CREDENTIALS => {
+            Failure::Refused(text("Pass --from-user and --from-password-file, or --from-cert and --from-cert-key."))
+        }
+        CallFailure::Status(status) if status.code == Code::PermissionDenied => Failure::Refused(text(
+            "The user must be allowed to read all keys and leases, for example with the role root.",
+        )),
+        CallFailure::Status(status) if status.code != Code::Unavailable => {
+            Failure::Refused(text("Check the source and its credentials."))
+        }
+        _ => Failure::Unavailable(text(
+            "Check --from. A source with TLS needs https:// and --from-ca, and can need --from-cert and --from-cert-key.",
+        )),
+    }
+}
