@@ -63,6 +63,27 @@ spec:
               access:
                 description: Other namespaces that share the store.
                 properties:
+                  keyspaces:
+                    additionalProperties:
+                      description: Limits on the keyspaces of one namespace.
+                      properties:
+                        count:
+                          default: 8
+                          description: 'Maximum number of keyspaces. Default: 8. Range: 0 to 1024.'
+                          format: uint16
+                          maximum: 1024.0
+                          minimum: 0.0
+                          type: integer
+                        quota:
+                          default: 4Gi
+                          description: 'Maximum sum of their quotas. Default: 4Gi.'
+                          maxLength: 32
+                          pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
+                          type: string
+                      type: object
+                    description: 'Limits on the StorageKeyspace resources of each namespace. They include the retained data of deleted resources. A listed namespace without an entry has the defaults, and the store''s own namespace has no limits. Lower limits shrink no keyspace. Example: {"team-a": {"count": 2, "quota": "16Gi"}}.'
+                    maxProperties: 129
+                    type: object
                   limits:
                     additionalProperties:
                       items:
@@ -116,7 +137,7 @@ spec:
                     maxProperties: 128
                     type: object
                   namespaces:
-                    description: 'Namespaces whose pods and StorageAccess resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the CA bundle. Example: ["team-a"].'
+                    description: 'Namespaces whose pods, StorageAccess and StorageKeyspace resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the CA bundle. Example: ["team-a"].'
                     items:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

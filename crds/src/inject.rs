@@ -7,6 +7,9 @@ use crate::storage_cluster::StorageClusterSpec;
 /// Pod annotation that requests a sidecar for a StorageCluster, given as `NAME` or `NAME.NAMESPACE`. As a namespace
 /// label, it sets the default for the namespace's pods.
 pub const INJECT: &str = "annulus.dev/inject";
+/// Pod annotation that requests a sidecar which also serves a StorageKeyspace of the pod's namespace. Injected pods have it as a
+/// label too.
+pub const KEYSPACE: &str = "annulus.dev/keyspace";
 /// Value of [`INJECT`] that disables injection for a pod.
 pub const NEVER: &str = "false";
 /// Label on injected pods, with the name of the StorageCluster.
@@ -20,6 +23,8 @@ pub const VERSION: &str = "annulus.dev/sidecar-version";
 pub const PORT: &str = "annulus.dev/sidecar-port";
 /// Pod annotation for the sidecar's probe and metrics port. Defaults to [`DEFAULT_STATUS_PORT`].
 pub const STATUS_PORT: &str = "annulus.dev/sidecar-status-port";
+/// Pod annotation for the port on 127.0.0.1 at which the sidecar serves its keyspace. Defaults to [`DEFAULT_ETCD_PORT`].
+pub const ETCD_PORT: &str = "annulus.dev/sidecar-etcd-port";
 /// Pod annotation for the sidecar's CPU request. Defaults to [`DEFAULT_CPU`].
 pub const CPU: &str = "annulus.dev/sidecar-cpu";
 /// Pod annotation for the sidecar's CPU limit, which a ResourceQuota may require. There is no limit by default.
@@ -32,7 +37,7 @@ pub const IMAGE: &str = "annulus.dev/sidecar-image";
 /// Pod annotation that names a Secret with `tls.crt` and `tls.key`, for HTTPS on the sidecar's status port.
 pub const METRICS_TLS_SECRET: &str = "annulus.dev/sidecar-metrics-tls-secret";
 /// All pod annotations that configure the sidecar.
-pub const OPTIONS: [&str; 7] = [PORT, STATUS_PORT, CPU, CPU_LIMIT, MEMORY, IMAGE, METRICS_TLS_SECRET];
+pub const OPTIONS: [&str; 8] = [PORT, STATUS_PORT, ETCD_PORT, CPU, CPU_LIMIT, MEMORY, IMAGE, METRICS_TLS_SECRET];
 /// Common prefix of [`OPTIONS`].
 pub const PREFIX: &str = "annulus.dev/sidecar-";
 /// Name of the sidecar container, and of the volume in which it records its locks.
@@ -45,6 +50,8 @@ pub const METRICS_TLS: &str = "annulus-metrics-tls";
 pub const DEFAULT_PORT: u16 = 7070;
 /// Probe and metrics port of a sidecar without the [`STATUS_PORT`] annotation.
 pub const DEFAULT_STATUS_PORT: u16 = 7071;
+/// Port of the etcd API of a sidecar without the [`ETCD_PORT`] annotation.
+pub const DEFAULT_ETCD_PORT: u16 = 2379;
 /// CPU request of a sidecar without the [`CPU`] annotation.
 pub const DEFAULT_CPU: &str = "10m";
 /// Memory request of a sidecar without the [`MEMORY`] annotation.

@@ -29,6 +29,8 @@ pub mod storage_backup;
 #[cfg(feature = "kubernetes")]
 pub mod storage_backup_schedule;
 pub mod storage_cluster;
+#[cfg(feature = "kubernetes")]
+pub mod storage_keyspace;
 
 #[cfg(feature = "kubernetes")]
 pub use manifests::{chart_templates, manifests};
@@ -44,6 +46,8 @@ pub use storage_backup_schedule::{StorageBackupSchedule, StorageBackupScheduleSp
 #[cfg(feature = "kubernetes")]
 pub use storage_cluster::StorageCluster;
 pub use storage_cluster::{StorageClusterSpec, StorageClusterStatus};
+#[cfg(feature = "kubernetes")]
+pub use storage_keyspace::{StorageKeyspace, StorageKeyspaceSpec, StorageKeyspaceStatus};
 
 /// API group of all custom resources.
 pub const GROUP: &str = "annulus.dev";

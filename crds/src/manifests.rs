@@ -10,6 +10,7 @@ use crate::storage_access::StorageAccess;
 use crate::storage_backup::StorageBackup;
 use crate::storage_backup_schedule::StorageBackupSchedule;
 use crate::storage_cluster::StorageCluster;
+use crate::storage_keyspace::StorageKeyspace;
 
 /// The annotation with which Helm keeps a resource when its release is uninstalled. Deleting the definition would delete all
 /// StorageClusters.
@@ -22,6 +23,7 @@ pub fn manifests() -> Vec<(&'static str, String)> {
         ("storageaccess.yaml", yaml(&completed(StorageAccess::crd()))),
         ("storagebackup.yaml", yaml(&completed(StorageBackup::crd()))),
         ("storagebackupschedule.yaml", yaml(&completed(StorageBackupSchedule::crd()))),
+        ("storagekeyspace.yaml", yaml(&completed(StorageKeyspace::crd()))),
     ]
 }
 
@@ -33,6 +35,7 @@ pub fn chart_templates() -> Vec<(&'static str, String)> {
         ("charts/annulus-crds/templates/storageaccesses.yaml", template(StorageAccess::crd())),
         ("charts/annulus-crds/templates/storagebackups.yaml", template(StorageBackup::crd())),
         ("charts/annulus-crds/templates/storagebackupschedules.yaml", template(StorageBackupSchedule::crd())),
+        ("charts/annulus-crds/templates/storagekeyspaces.yaml", template(StorageKeyspace::crd())),
     ]
 }
 

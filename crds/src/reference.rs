@@ -11,14 +11,15 @@ use crate::storage_access::StorageAccess;
 use crate::storage_backup::StorageBackup;
 use crate::storage_backup_schedule::StorageBackupSchedule;
 use crate::storage_cluster::StorageCluster;
+use crate::storage_keyspace::StorageKeyspace;
 
 const INTRODUCTION: &str = "\
 # Resource reference
 
 <!-- Generated from the types in crds/src by `cargo run -p annulus-crds`. Do not edit. -->
 
-All fields of [StorageCluster](#storagecluster), [StorageAccess](#storageaccess), [StorageBackup](#storagebackup) and
-[StorageBackupSchedule](#storagebackupschedule), API version `annulus.dev/v1alpha1`.
+All fields of [StorageCluster](#storagecluster), [StorageAccess](#storageaccess), [StorageKeyspace](#storagekeyspace),
+[StorageBackup](#storagebackup) and [StorageBackupSchedule](#storagebackupschedule), API version `annulus.dev/v1alpha1`.
 `kubectl explain storagecluster.spec` shows the same descriptions. For installation and operation, see [Kubernetes](kubernetes.md).
 
 In headings, `[]` means each item of a list, and `*` means each value of a map.
@@ -42,7 +43,13 @@ const KUBERNETES_TYPES: [(&str, &str); 11] = [
 /// Returns the content of `docs/resources.md`, which lists every field of all resources.
 pub fn reference_page() -> String {
     let mut page = INTRODUCTION.to_owned();
-    for crd in [StorageCluster::crd(), StorageAccess::crd(), StorageBackup::crd(), StorageBackupSchedule::crd()] {
+    for crd in [
+        StorageCluster::crd(),
+        StorageAccess::crd(),
+        StorageKeyspace::crd(),
+        StorageBackup::crd(),
+        StorageBackupSchedule::crd(),
+    ] {
         let kind = &crd.spec.names.kind;
         let version = serde_json::to_value(&crd.spec.versions[0]).expect("a manifest is plain data");
         let schema = &version["schema"]["openAPIV3Schema"];

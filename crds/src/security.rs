@@ -208,7 +208,7 @@ pub struct IssuerRef {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Access {
-    /// Namespaces whose pods and StorageAccess resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the
+    /// Namespaces whose pods, StorageAccess and StorageKeyspace resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the
     /// CA bundle. Example: ["team-a"].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 128), inner(length(max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")))]
@@ -219,6 +219,30 @@ pub struct Access {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schema::limits")]
     pub limits: BTreeMap<String, Vec<Grant>>,
+    /// Limits on the StorageKeyspace resources of each namespace. They include the retained data of deleted resources. A listed
+    /// namespace without an entry has the defaults, and the store's own namespace has no limits. Lower limits shrink no keyspace.
+    /// Example: {"team-a": {"count": 2, "quota": "16Gi"}}.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 129))]
+    pub keyspaces: BTreeMap<String, KeyspaceLimits>,
+}
+
+/// Limits on the keyspaces of one namespace.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct KeyspaceLimits {
+    /// Maximum number of keyspaces. Default: 8. Range: 0 to 1024.
+    #[schemars(range(min = 0, max = 1024))]
+    pub count: u16,
+    /// Maximum sum of their quotas. Default: 4Gi.
+    #[schemars(schema_with = "schema::size")]
+    pub quota: String,
+}
+
+impl Default for KeyspaceLimits {
+    fn default() -> Self {
+        Self { count: 8, quota: "4Gi".to_owned() }
+    }
 }
 
 /// Security settings that are in effect.

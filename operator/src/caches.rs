@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
+use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster, StorageKeyspace};
 use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -27,6 +27,9 @@ pub struct Caches {
     /// Never complete if their CRD or the permission is missing. The operator stays ready.
     pub backups: Cache<StorageBackup>,
     pub schedules: Cache<StorageBackupSchedule>,
+    /// Never complete if their CRD or the permission is missing. The operator stays ready.
+    pub keyspaces: Cache<StorageKeyspace>,
+    pub keyspace_troubles: Troubles,
     /// CA bundles.
     pub config_maps: Cache<ConfigMap>,
     /// Admin ServiceAccounts.

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! One pass of this loop for one cluster is a *round*. Certificates and access rules have separate rounds, in
-//! `security`. So have backups, in `backups`.
+//! `security`. So have backups, in `backups`, and keyspaces, in `keyspaces`.
 //!
 //! # Invariants
 //!
@@ -28,6 +28,8 @@ pub mod events;
 pub mod health;
 pub mod inject;
 pub mod integrity_metrics;
+mod keyspace_resources;
+pub mod keyspaces;
 pub mod lease;
 pub mod metrics;
 pub mod model;

@@ -17,6 +17,7 @@ use prometheus_client::registry::Registry;
 use crate::backups::metrics::BackupMetrics;
 use crate::inject::sidecars::{self, ByVersion};
 use crate::integrity_metrics::IntegrityMetrics;
+use crate::keyspaces::metrics::KeyspaceMetrics;
 use crate::process::Process;
 use crate::queue::Key;
 use crate::requests::Requests;
@@ -77,6 +78,7 @@ pub struct Metrics {
     versions: Mutex<BTreeMap<Key, ByVersion>>,
     injections: Family<Injection, Counter>,
     backups: BackupMetrics,
+    keyspaces: KeyspaceMetrics,
     integrity: IntegrityMetrics,
 }
 
@@ -120,6 +122,7 @@ impl Default for Metrics {
             versions: Mutex::default(),
             injections: Family::default(),
             backups: BackupMetrics::default(),
+            keyspaces: KeyspaceMetrics::default(),
             integrity: IntegrityMetrics::default(),
         };
         let mut whole = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
@@ -145,6 +148,7 @@ impl Default for Metrics {
         registry.register("sidecars_missing", missing, metrics.missing.clone());
         registry.register("injections", "Pods reviewed by the webhook, by outcome", metrics.injections.clone());
         metrics.backups.register(registry);
+        metrics.keyspaces.register(registry);
         metrics.integrity.register(registry);
         drop(whole);
         metrics
@@ -173,6 +177,11 @@ impl Metrics {
     /// Returns the metrics of backup schedules.
     pub fn backups(&self) -> &BackupMetrics {
         &self.backups
+    }
+
+    /// Returns the metrics of StorageKeyspace resources.
+    pub fn keyspaces(&self) -> &KeyspaceMetrics {
+        &self.keyspaces
     }
 
     /// Returns the metrics of checks and damage.

@@ -19,6 +19,7 @@ use crate::backups;
 use crate::context::Context;
 use crate::health::{self, Health};
 use crate::inject::{self, Injection};
+use crate::keyspaces;
 use crate::lease::{self, Leases};
 use crate::metrics::Metrics;
 use crate::observe::Defaults;
@@ -134,9 +135,9 @@ async fn operate(
     let (changed, changes) = mpsc::channel(CHANGES);
     let (security_changed, security_changes) = mpsc::channel(CHANGES);
     let (backups_changed, backup_changes) = mpsc::channel(CHANGES);
-    let (namespaces, troubles) = (&settings.namespaces, &health.troubles);
-    let caches =
-        watches::start_with_backups(&client, namespaces, &changed, &security_changed, Some(&backups_changed), troubles);
+    let (keyspaces_changed, keyspace_changes) = mpsc::channel(CHANGES);
+    let (queues, further) = ([&changed, &security_changed], [&backups_changed, &keyspaces_changed].map(Some));
+    let caches = watches::start_all(&client, &settings.namespaces, queues, further, &health.troubles);
     let counted = caches.clone();
     let reporter = Reporter { controller: "annulus-operator".to_owned(), instance: Some(settings.identity.clone()) };
     let certificates_client = client.clone();
@@ -162,8 +163,9 @@ async fn operate(
             Some(lease::stale_fence_message(&settings.lease_namespace, &settings.lease_name, fence))
         }
         () = working => None,
-        () = queue::run(security_changes, |key| security_round(&context, key)) => None,
-        () = queue::run(backup_changes, |key| backup_round(&context, key)) => None,
+        () = queue::run(security_changes, |key| limited("security", security::reconcile, &context, key)) => None,
+        () = queue::run(backup_changes, |key| limited("backup", backups::reconcile, &context, key)) => None,
+        () = queue::run(keyspace_changes, |key| limited("keyspace", keyspaces::reconcile, &context, key)) => None,
         () = follow_signer(&context, &security_changed) => None,
         () = keeping => None,
     };
@@ -202,16 +204,10 @@ async fn follow_signer(context: &Context, changed: &mpsc::Sender<Key>) {
     }
 }
 
-async fn security_round(context: &Context, key: Key) -> Outcome {
-    timeout(ROUND_LIMIT, security::reconcile(context, &key)).await.unwrap_or_else(|_| {
-        tracing::warn!(namespace = key.0, cluster = key.1, "the security round timed out; retrying");
-        Outcome::Failed
-    })
-}
-
-async fn backup_round(context: &Context, key: Key) -> Outcome {
-    timeout(ROUND_LIMIT, backups::reconcile(context, &key)).await.unwrap_or_else(|_| {
-        tracing::warn!(namespace = key.0, cluster = key.1, "the backup round timed out; retrying");
+/// Runs a round within the time limit.
+async fn limited(kind: &str, round: impl AsyncFn(&Context, &Key) -> Outcome, context: &Context, key: Key) -> Outcome {
+    timeout(ROUND_LIMIT, round(context, &key)).await.unwrap_or_else(|_| {
+        tracing::warn!(namespace = key.0, cluster = key.1, "the {kind} round timed out; retrying");
         Outcome::Failed
     })
 }

@@ -39,6 +39,8 @@ impl Snapshots {
             access_troubles: Troubles::default(),
             backups: self.cached(list, namespace, Some),
             schedules: self.cached(list, namespace, Some),
+            keyspaces: self.cached(list, None, Some),
+            keyspace_troubles: Troubles::default(),
             config_maps: self.cached(list, None, if_managed),
             service_accounts: self.cached(list, namespace, if_managed),
             sidecars: self.cached(list, namespace, if_injected),

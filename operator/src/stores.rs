@@ -7,18 +7,21 @@
 //! # Why some requests have no operator fence
 //!
 //! A bootstrap needs none, because a store is created only once. Moving leaders needs none, because leadership returns
-//! to the preferred members.
+//! to the preferred members. The routes of keyspaces have none, so the operator reads a resource again before it changes its
+//! keyspace.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use annulus_access::VersionedPolicy;
+use annulus_access::{FullPolicy, VersionedPolicy};
 use annulus_client::admin::{Admin, Changed, Members};
+use annulus_client::keyspaces::{self, Keyspace, List};
 use annulus_client::node::{Bootstrap, Status};
 use annulus_client::{Client, ClusterId, Ring};
 use annulus_crds::storage_backup_schedule::Period;
 use annulus_tls::Connector;
+use annulus_types::keyspace::Settings;
 use futures_util::future::BoxFuture;
 
 use crate::model::StoreView;
@@ -70,6 +73,47 @@ pub trait Stores: Send + Sync {
     fn archived_periods(&self, _address: String) -> BoxFuture<'_, Option<Vec<Period>>> {
         Box::pin(async { None })
     }
+    /// Returns the security policy with the rules for keyspaces. The default describes a store without keyspaces.
+    fn full_policy(&self, _at: Vec<NodeAddress>) -> BoxFuture<'_, Result<FullPolicy, Error>> {
+        Box::pin(async { Ok(FullPolicy::default()) })
+    }
+    /// Like [`Self::put_policy`], with the rules for keyspaces.
+    fn put_full_policy(
+        &self,
+        _at: Vec<NodeAddress>,
+        _fence: u64,
+        _policy: FullPolicy,
+    ) -> BoxFuture<'_, Result<u64, Error>> {
+        without_keyspaces()
+    }
+    /// Lists the keyspaces.
+    fn keyspaces(&self, _at: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, Error>> {
+        without_keyspaces()
+    }
+    /// Sends a request for one keyspace, and returns its state.
+    fn keyspace(
+        &self,
+        _at: Vec<NodeAddress>,
+        _name: String,
+        _action: KeyspaceAction,
+    ) -> BoxFuture<'_, Result<Keyspace, Error>> {
+        without_keyspaces()
+    }
+}
+
+fn without_keyspaces<'a, T>() -> BoxFuture<'a, Result<T, Error>> {
+    Box::pin(async {
+        Err(Error::Refused { reason: "unknown-path".to_owned(), message: "it has no keyspaces".to_owned() })
+    })
+}
+
+/// A request for one keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyspaceAction {
+    Get,
+    Create(Settings),
+    Change(Settings),
+    Delete,
 }
 
 /// The operator's identity in one store.
@@ -191,6 +235,45 @@ impl Stores for Http {
         policy: VersionedPolicy,
     ) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move { Ok(self.admin(&at)?.with_fence(Some(fence)).put_policy(&policy).await?) })
+    }
+
+    fn full_policy(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<FullPolicy, Error>> {
+        Box::pin(async move { Ok(self.admin(&at)?.with_deadline(POLICY_DEADLINE).full_policy().await?) })
+    }
+
+    fn put_full_policy(
+        &self,
+        at: Vec<NodeAddress>,
+        fence: u64,
+        policy: FullPolicy,
+    ) -> BoxFuture<'_, Result<u64, Error>> {
+        Box::pin(async move { Ok(self.admin(&at)?.with_fence(Some(fence)).put_full_policy(&policy).await?) })
+    }
+
+    fn keyspaces(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, Error>> {
+        Box::pin(async move { Ok(self.admin(&at)?.keyspaces().await?) })
+    }
+
+    fn keyspace(
+        &self,
+        at: Vec<NodeAddress>,
+        name: String,
+        action: KeyspaceAction,
+    ) -> BoxFuture<'_, Result<Keyspace, Error>> {
+        let body = |settings: Settings| {
+            keyspaces::Settings::default()
+                .quota_bytes(settings.quota_bytes)
+                .history(Duration::from_millis(settings.history_ms))
+        };
+        Box::pin(async move {
+            let admin = self.admin(&at)?;
+            Ok(match action {
+                KeyspaceAction::Get => admin.keyspace(&name).await,
+                KeyspaceAction::Create(settings) => admin.create_keyspace(&name, body(settings)).await,
+                KeyspaceAction::Change(settings) => admin.change_keyspace(&name, body(settings)).await,
+                KeyspaceAction::Delete => admin.delete_keyspace(&name).await,
+            }?)
+        })
     }
 
     /// Before the store requires TLS, a plain request comes first, so that older releases never receive a handshake.

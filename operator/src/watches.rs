@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use annulus_crds::security::split_reference;
 use annulus_crds::{
-    StorageAccess, StorageAccessSpec, StorageBackup, StorageBackupSchedule, StorageCluster, annotations, inject, labels,
+    StorageAccess, StorageAccessSpec, StorageBackup, StorageBackupSchedule, StorageCluster, StorageKeyspace,
+    annotations, inject, labels,
 };
 use futures_util::stream::{BoxStream, StreamExt};
 use k8s_openapi::NamespaceResourceScope;
@@ -23,6 +24,7 @@ use tokio::sync::mpsc;
 
 use crate::caches::{Cache, Caches, MissingSidecars};
 use crate::inject::sidecars;
+use crate::keyspace_resources::store_of;
 use crate::queue::Key;
 use crate::troubles::Troubles;
 
@@ -47,19 +49,39 @@ pub fn start_with_backups(
     backups_changed: Option<&mpsc::Sender<Key>>,
     troubles: &Troubles,
 ) -> Caches {
+    start_all(client, namespaces, [changed, security_changed], [backups_changed, None], troubles)
+}
+
+/// Like [`start_with_backups`], with one more queue for the stores whose keyspaces need a round.
+pub(crate) fn start_all(
+    client: &Client,
+    namespaces: &BTreeSet<String>,
+    [changed, security_changed]: [&mpsc::Sender<Key>; 2],
+    [backups_changed, keyspaces_changed]: [Option<&mpsc::Sender<Key>>; 2],
+    troubles: &Troubles,
+) -> Caches {
     let watch = Watch { client, namespaces, queues: std::slice::from_ref(changed), troubles };
-    let queues = Vec::from_iter([changed, security_changed].into_iter().chain(backups_changed).cloned());
+    let queues = Vec::from_iter(
+        [changed, security_changed].into_iter().chain(backups_changed).chain(keyspaces_changed).cloned(),
+    );
     let all = Watch { queues: &queues, ..watch };
-    let backups = Watch { queues: &queues[2..], troubles: &Troubles::default(), ..watch };
+    let (backup_queues, keyspace_troubles) = (Vec::from_iter(backups_changed.cloned()), Troubles::default());
+    let keyspace_queues = Vec::from_iter(keyspaces_changed.into_iter().chain([security_changed]).cloned());
+    let keyspaces = Watch { queues: &keyspace_queues, troubles: &keyspace_troubles, ..watch };
+    let backups = Watch { queues: &backup_queues, troubles: &Troubles::default(), ..watch };
     let security = Watch { queues: std::slice::from_ref(security_changed), ..watch };
     let access_troubles = Troubles::default();
     Caches {
         clusters: all.clusters(),
         accesses: Watch { troubles: &access_troubles, ..security }.accesses(),
         access_troubles,
-        backups: backups.of_store("storagebackups", |backup: &StorageBackup| &backup.spec.cluster),
-        schedules: backups
-            .of_store("storagebackupschedules", |schedule: &StorageBackupSchedule| &schedule.spec.cluster),
+        backups: backups
+            .of_store("storagebackups", |it: &StorageBackup| Some((it.namespace()?, it.spec.cluster.clone()))),
+        schedules: backups.of_store("storagebackupschedules", |it: &StorageBackupSchedule| {
+            Some((it.namespace()?, it.spec.cluster.clone()))
+        }),
+        keyspaces: keyspaces.of_store::<StorageKeyspace>("storagekeyspaces", store_of),
+        keyspace_troubles: keyspace_troubles.clone(),
         config_maps: security.owned("configmaps"),
         service_accounts: security.owned("serviceaccounts"),
         pods: all.owned("pods"),
@@ -128,8 +150,8 @@ impl Watch<'_> {
         Cache::new(stores.collect())
     }
 
-    /// Watches resources that name a store in their namespace. One that can't be parsed is logged and skipped.
-    fn of_store<K>(&self, kind: &'static str, store: fn(&K) -> &String) -> Cache<K>
+    /// Watches resources that name a store. One that can't be parsed is logged and skipped.
+    fn of_store<K>(&self, kind: &'static str, store: fn(&K) -> Option<Key>) -> Cache<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -142,7 +164,7 @@ impl Watch<'_> {
         let stores = self.apis::<DeserializeGuard<K>>().into_iter().map(|api| {
             let events = watcher(api, watcher::Config::default()).default_backoff();
             let events = events.filter_map(|event| std::future::ready(event.map(readable).transpose())).boxed();
-            self.spawn_reflector(kind, events, move |object: &K| Some((object.namespace()?, store(object).clone())))
+            self.spawn_reflector(kind, events, store)
         });
         Cache::new(stores.collect())
     }
@@ -320,6 +342,9 @@ pub(crate) fn explained(kind: &str, error: &watcher::Error) -> String {
         }
         Some(404) if kind == "storageaccesses" => {
             "the custom resource StorageAccess is not installed: upgrade the chart annulus-crds".to_owned()
+        }
+        Some(404) if kind == "storagekeyspaces" => {
+            "the custom resource StorageKeyspace is not installed: to use it, upgrade the chart annulus-crds".to_owned()
         }
         Some(404) if kind.starts_with("storagebackup") => {
             format!("the custom resource {kind} is not installed: to use backups, upgrade the chart annulus-crds")

@@ -81,7 +81,7 @@ already have a toleration for that taint.
 {{/* The operator's permissions in a namespace with StorageClusters. */}}
 {{- define "annulus-operator.rules" -}}
 - apiGroups: [annulus.dev]
-  resources: [storageclusters]
+  resources: [storageclusters, storagekeyspaces]
   verbs: [get, list, watch, patch]
 - apiGroups: [annulus.dev]
   resources: [storageaccesses]
@@ -93,7 +93,7 @@ already have a toleration for that taint.
   resources: [storagebackupschedules]
   verbs: [list, watch]
 - apiGroups: [annulus.dev]
-  resources: [storageclusters/status, storageaccesses/status, storagebackups/status, storagebackupschedules/status]
+  resources: [storageclusters/status, storageaccesses/status, storagekeyspaces/status, storagebackups/status, storagebackupschedules/status]
   verbs: [patch]
 # Needed to set blockOwnerDeletion in clusters that enforce permissions for owner references.
 - apiGroups: [annulus.dev]
@@ -106,7 +106,7 @@ already have a toleration for that taint.
 - apiGroups: [""]
   resources: [pods, persistentvolumeclaims, services]
   verbs: [get, list, watch, create, patch, delete]
-# The members' certificate, the tokens of spec.security.tokens, and the Secrets of backups, by name.
+# The members' certificate, the tokens of spec.security.tokens, and the Secrets of backups and keyspaces, by name.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create, patch]

@@ -16,6 +16,9 @@ rules:
 - apiGroups: [annulus.dev]
   resources: [storagebackups, storagebackups/status, storagebackupschedules, storagebackupschedules/status]
   verbs: [get, list, watch]
+- apiGroups: [annulus.dev]
+  resources: [storagekeyspaces, storagekeyspaces/status]
+  verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -27,7 +30,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [annulus.dev]
-  resources: [storageclusters, storageaccesses, storagebackups, storagebackupschedules]
+  resources: [storageclusters, storageaccesses, storagekeyspaces, storagebackups, storagebackupschedules]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [annulus.dev]
   resources: [storageclusters/scale]

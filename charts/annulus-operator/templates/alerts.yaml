@@ -166,6 +166,22 @@ spec:
       annotations:
         summary: {{ "The check of the backups of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has failed" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusBackupsUnverified" "Some backups are damaged or can't be read. Run `kubectl describe storagebackupschedule {{ $labels.schedule }} --namespace {{ $labels.namespace }}` to see the objects.") | nindent 8 }}
+    - alert: AnnulusKeyspaceNearlyFull
+      expr: max by (namespace, keyspace) (annulus_operator_keyspace_bytes / annulus_operator_keyspace_quota_bytes) >= 0.8
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "StorageKeyspace {{ $labels.namespace }}/{{ $labels.keyspace }} uses {{ $value | humanizePercentage }} of its quota" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusKeyspaceNearlyFull" "A full keyspace rejects new keys, larger values, leases and locks. Delete keys, or raise spec.quota with `kubectl edit storagekeyspace {{ $labels.keyspace }} --namespace {{ $labels.namespace }}`.") | nindent 8 }}
+    - alert: AnnulusKeyspaceNotReady
+      expr: max by (namespace, keyspace) (annulus_operator_keyspace_ready) == 0
+      for: 30m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "StorageKeyspace {{ $labels.namespace }}/{{ $labels.keyspace }} has not been ready for 30 minutes" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusKeyspaceNotReady" "Its spec is not in effect, or its certificate can't be renewed. Run `kubectl describe storagekeyspace {{ $labels.keyspace }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     # The rules below also work without an operator. They need kube-state-metrics.
     - alert: AnnulusOperatorMissing
       expr: absent(up{job={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} == 1) and on () absent(kube_deployment_status_replicas_available{deployment={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} > 0)

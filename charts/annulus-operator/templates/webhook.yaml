@@ -66,7 +66,7 @@ webhooks:
   {{- if eq $operator "DoesNotExist" }}
   matchConditions:
   - name: asks-for-a-sidecar
-    expression: "'annulus.dev/inject' in object.metadata.?annotations.orValue({})"
+    expression: "['annulus.dev/inject', 'annulus.dev/keyspace'].exists(key, key in object.metadata.?annotations.orValue({}))"
   {{- end }}
   failurePolicy: {{ $.Values.injection.failurePolicy }}
   matchPolicy: Equivalent

@@ -30,7 +30,7 @@ pub(super) fn restore_target(resource: &StorageCluster) -> Result<Store, Cause> 
 }
 
 /// Returns the location of the backup, and the options that select it. `backup` is the resource that `restore` names.
-pub(super) fn source(restore: &Restore, backup: Option<&StorageBackup>) -> Result<(Location, Vec<String>), Cause> {
+pub(crate) fn source(restore: &Restore, backup: Option<&StorageBackup>) -> Result<(Location, Vec<String>), Cause> {
     if let Some(source) = &restore.source {
         let name = restore.name.iter().map(|name| format!("--name={name}"));
         let time = restore.time.iter().map(|time| format!("--time={time}"));

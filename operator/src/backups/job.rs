@@ -36,10 +36,11 @@ const DEADLINE_S: i64 = 24 * 3600;
 
 /// The work of a Job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Task {
+pub(crate) enum Task {
     Create,
     Delete,
     Restore,
+    RestoreKeyspace,
     Archive,
     Verify,
 }
@@ -49,17 +50,18 @@ pub(super) fn suffix(owner: &impl Resource) -> String {
     digest(&owner.uid().unwrap_or_default())
 }
 
-fn digest(text: &str) -> String {
+pub(crate) fn digest(text: &str) -> String {
     Sha256::digest(text)[..4].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Task {
     /// Returns the name of the Job, with at most 63 characters.
-    pub(super) fn job_name(self, owner: &impl Resource) -> String {
+    pub(crate) fn job_name(self, owner: &impl Resource) -> String {
         let word = match self {
             Self::Create => "backup",
             Self::Delete => "delete",
             Self::Restore => "restore",
+            Self::RestoreKeyspace => "keyspace",
             Self::Archive => "archive",
             Self::Verify => "verify",
         };
@@ -71,7 +73,7 @@ impl Task {
         match self {
             Self::Create => &["create"],
             Self::Delete => &["delete"],
-            Self::Restore => &["restore"],
+            Self::Restore | Self::RestoreKeyspace => &["restore"],
             Self::Archive => &["create", "--continuous"],
             Self::Verify => &["verify"],
         }
@@ -89,7 +91,19 @@ impl Task {
     where
         K: Resource<DynamicType = ()>,
     {
-        let (name, namespace) = (self.job_name(owner), owner.namespace().unwrap_or_default());
+        self.named_job((owner, self.job_name(owner)), store, location, options, omits_user)
+    }
+
+    /// Like [`Self::job`], for a resource in another namespace than the owner.
+    pub(crate) fn named_job(
+        self,
+        (owner, name): (&impl Resource<DynamicType = ()>, String),
+        store: &Store,
+        location: &Location,
+        options: &[String],
+        omits_user: bool,
+    ) -> Job {
+        let namespace = owner.namespace().unwrap_or_default();
         let mut ours = job_pod_selector(&store.name);
         ours.insert(labels::MANAGED_BY.to_owned(), labels::MANAGER.to_owned());
         ours.insert(labels::COMPONENT.to_owned(), CONTAINER.to_owned());

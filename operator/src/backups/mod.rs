@@ -25,17 +25,17 @@
 
 pub mod awaited;
 mod backup;
-mod cluster;
+pub(crate) mod cluster;
 mod cron;
-mod job;
+pub(crate) mod job;
 pub mod metrics;
-mod outcome;
-mod report;
-mod requests;
+pub(crate) mod outcome;
+pub(crate) mod report;
+pub(crate) mod requests;
 mod retention;
 mod round;
 mod schedule;
-mod store;
+pub(crate) mod store;
 mod verification;
 
 pub use round::reconcile;

@@ -15,13 +15,13 @@ const MIN_AGE_S: i64 = 30;
 
 /// An existing Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Run {
+pub(crate) struct Run {
     pub(super) name: String,
     /// Whether the Job must be replaced: the operator would build another one now, or its pod does not continue.
-    pub(super) is_outdated: bool,
+    pub(crate) is_outdated: bool,
     /// Unix time of its end, or else of its creation.
-    pub(super) since_s: i64,
-    pub(super) state: State,
+    pub(crate) since_s: i64,
+    pub(crate) state: State,
     /// IP address of the newest pod.
     pub(super) ip: Option<String>,
     stranded: Vec<Stranded>,
@@ -29,7 +29,7 @@ pub(super) struct Run {
 
 /// A pod on a node that is down. Kubernetes keeps it until the node returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Stranded {
+pub(crate) struct Stranded {
     pub(super) pod: String,
     pub(super) uid: Option<String>,
     node: String,
@@ -38,7 +38,7 @@ pub(super) struct Stranded {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum State {
+pub(crate) enum State {
     /// No container has started.
     Waiting(Cause),
     Running {
@@ -54,21 +54,21 @@ pub(super) enum State {
 
 /// The content of `--result-file`. It is empty if the pod no longer exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Summary {
+pub(crate) struct Summary {
     pub(super) name: Option<String>,
-    pub(super) time: Option<String>,
-    pub(super) keys: Option<i64>,
+    pub(crate) time: Option<String>,
+    pub(crate) keys: Option<i64>,
     pub(super) bytes: Option<i64>,
     pub(super) stored_bytes: Option<i64>,
     pub(super) uploaded_bytes: Option<i64>,
     #[serde(default)]
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     error: Option<String>,
 }
 
 /// A change of a Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Start,
     /// Delete the Job with this name, and remove these pods without waiting for their nodes.
     Stop(String, Vec<Stranded>),
@@ -127,13 +127,13 @@ impl Run {
     }
 
     /// Returns the step that deletes the Job, unless that has been done.
-    pub(super) fn stop(&self) -> Option<Step> {
+    pub(crate) fn stop(&self) -> Option<Step> {
         let pods = Vec::from_iter(self.stranded.iter().filter(|pod| !pod.is_let_go).cloned());
         (self.state != State::Stopping || !pods.is_empty()).then(|| Step::Stop(self.name.clone(), pods))
     }
 
     /// Describes a Job that has not ended.
-    pub(super) fn activity(&self) -> Cause {
+    pub(crate) fn activity(&self) -> Cause {
         let name = &self.name;
         match &self.state {
             State::Waiting(cause) => cause.clone(),
@@ -186,7 +186,7 @@ fn has_ended(pod: &Pod) -> bool {
 }
 
 /// The cause while the operator creates a Job.
-pub(super) fn starting() -> Cause {
+pub(crate) fn starting() -> Cause {
     Cause::new("PodStarting", "the operator is creating the Job")
 }
 

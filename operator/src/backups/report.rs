@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 /// Time until a failed restore, final backup or deletion of data starts again.
-pub(super) const RETRY_AFTER_S: i64 = 60;
+pub(crate) const RETRY_AFTER_S: i64 = 60;
 
 /// Conditions for kstatus. They exist only while they are True, and repeat the cause of another condition.
 pub(super) const RECONCILING: &str = "Reconciling";
@@ -13,23 +13,23 @@ const MAX_AHEAD_S: i64 = 3600;
 
 /// The reason of a condition, and its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Cause {
-    pub(super) reason: &'static str,
-    pub(super) message: String,
+pub(crate) struct Cause {
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
 }
 
 impl Cause {
-    pub(super) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
-pub(super) fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
+pub(crate) fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
     conditions.iter().find(|condition| condition.type_ == kind)
 }
 
 /// Adds or updates a condition. Its time changes only with its status.
-pub(super) fn set(conditions: &mut Vec<Condition>, kind: &str, holds: bool, cause: &Cause, now_s: i64) {
+pub(crate) fn set(conditions: &mut Vec<Condition>, kind: &str, holds: bool, cause: &Cause, now_s: i64) {
     let status = if holds { "True" } else { "False" };
     let since = find(conditions, kind).filter(|it| it.status == status).map(|it| it.last_transition_time.clone());
     let condition = Condition {
@@ -59,17 +59,17 @@ pub(super) fn timestamp(time_s: i64) -> Timestamp {
 }
 
 /// Formats Unix time as RFC 3339.
-pub(super) fn time(time_s: i64) -> String {
+pub(crate) fn time(time_s: i64) -> String {
     timestamp(time_s).to_string()
 }
 
 /// Parses RFC 3339 to Unix time.
-pub(super) fn seconds(text: Option<&str>) -> Option<i64> {
+pub(crate) fn seconds(text: Option<&str>) -> Option<i64> {
     text?.parse().ok().map(Timestamp::as_second)
 }
 
 /// Formats a size, such as `1.5 GiB`.
-pub(super) fn size(bytes: i64) -> String {
+pub(crate) fn size(bytes: i64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     let Some((unit, shift)) = units.into_iter().find(|(_, shift)| bytes >> shift > 0) else {
         return format!("{bytes} B");

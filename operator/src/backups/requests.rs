@@ -41,9 +41,9 @@ impl<K> Object for K where
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Requests<'a> {
-    pub(super) context: &'a Context,
-    pub(super) namespace: &'a str,
+pub(crate) struct Requests<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) namespace: &'a str,
 }
 
 impl Requests<'_> {
@@ -106,7 +106,7 @@ impl Requests<'_> {
     }
 
     /// Reads a Job, and then its pods.
-    pub(super) async fn run(&self, name: &str, wanted: Option<&Job>) -> kube::Result<Option<Run>> {
+    pub(crate) async fn run(&self, name: &str, wanted: Option<&Job>) -> kube::Result<Option<Run>> {
         let Some(job) = self.get::<Job>(name).await? else { return Ok(None) };
         let pods = self.api::<Pod>().list(&ListParams::default().labels(&format!("{JOB_LABEL}={name}"))).await?;
         let (is_down, now) = (|node: &str| is_node_down(&self.context.caches, node), (self.context.defaults.clock)());
@@ -121,7 +121,7 @@ impl Requests<'_> {
         Ok(date.map(|date| date.timestamp().as_second()))
     }
 
-    pub(super) async fn take(&self, step: Option<&Step>, wanted: Option<&Job>) -> kube::Result<()> {
+    pub(crate) async fn take(&self, step: Option<&Step>, wanted: Option<&Job>) -> kube::Result<()> {
         match (step, wanted) {
             (Some(Step::Start), Some(job)) => self.create(job).await,
             // The Job remains until its pods are gone, so the next one can't overlap with it.
@@ -139,7 +139,7 @@ impl Requests<'_> {
     }
 
     /// Returns the reason why a Job would be rejected, or could not work. `store` is set if the Job needs a token.
-    pub(super) async fn blocker(&self, job: &Job, location: &Location, store: Option<&Store>) -> Option<Cause> {
+    pub(crate) async fn blocker(&self, job: &Job, location: &Location, store: Option<&Store>) -> Option<Cause> {
         match self.api::<Job>().create(&PostParams { dry_run: true, field_manager: None }, job).await {
             // An admission webhook with side effects does not support dry runs.
             Err(kube::Error::Api(status)) if status.is_already_exists() || status.message.contains("dry run") => {}

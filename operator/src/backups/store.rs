@@ -11,7 +11,7 @@ use crate::security::blocker::Reason;
 
 /// The properties of a store that its Jobs need.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Store {
+pub(crate) struct Store {
     pub(super) name: String,
     pub(super) id: String,
     pub(super) image: String,
@@ -23,7 +23,7 @@ pub(super) struct Store {
 
 impl Store {
     /// Returns a store that exists and has its access rules.
-    pub(super) fn of(resource: &StorageCluster) -> Result<Self, Cause> {
+    pub(crate) fn of(resource: &StorageCluster) -> Result<Self, Cause> {
         let name = resource.name_any();
         let not_ready =
             || Cause::new("ClusterNotReady", format!("the store is not ready; see `kubectl annulus status {name}`"));
@@ -47,7 +47,7 @@ impl Store {
     }
 
     /// Like [`Self::of`], but rejects a store that waits for its restore.
-    pub(super) fn with_data(name: &str, resource: Option<&StorageCluster>) -> Result<Self, Cause> {
+    pub(crate) fn with_data(name: &str, resource: Option<&StorageCluster>) -> Result<Self, Cause> {
         let Some(resource) = resource else {
             return Err(Cause::new("ClusterMissing", format!("there is no StorageCluster {name} in this namespace")));
         };

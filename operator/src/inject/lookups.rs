@@ -1,19 +1,20 @@
-//! Looks up the label of a pod's namespace, and its StorageCluster.
+//! Looks up the label of a pod's namespace, its StorageKeyspace, and its StorageCluster.
 //!
 //! These are direct requests to the API server. A watch would be too slow, because a pod is often created right after
 //! its cluster.
 
 use std::time::Duration;
 
-use annulus_crds::{StorageCluster, inject};
+use annulus_crds::{StorageCluster, StorageKeyspace, inject};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::{Client, ResourceExt};
 use tokio::time::timeout;
 
-use super::patch::{Found, Outcome, decide};
+use super::keyspace;
+use super::patch::{Found, Outcome, decide, without_sidecar};
 use super::pod::Pod;
-use super::request::{Requested, Rules, Store, by_default, requested};
+use super::request::{Requested, Rules, Store, annotated_store, by_default, requested};
 
 /// Timeout of one lookup. It is short, because the API server is waiting for the webhook.
 const LIMIT: Duration = Duration::from_millis(1500);
@@ -56,8 +57,25 @@ impl Lookups {
                 let found = self.found(namespace, &store).await?;
                 decide(&self.rules, namespace, pod, &store, found)
             }
+            Ok(Requested::Keyspace(name)) => self.with_keyspace(namespace, pod, &name).await?,
             Ok(Requested::Nothing(warning)) => Outcome::Untouched(warning),
             Ok(Requested::NamespacesDefault) => Outcome::Untouched(None),
+            Err(refusal) => Outcome::Refused(refusal),
+        })
+    }
+
+    async fn with_keyspace(&self, namespace: &str, pod: &Pod, name: &str) -> Result<Outcome, Error> {
+        let resource = ApiResource::erase::<StorageKeyspace>(&());
+        let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &resource);
+        let reading = within(format!("the StorageKeyspace {namespace}/{name}"), api.get_opt(name));
+        let (found, label) = tokio::try_join!(reading, self.label(namespace))?;
+        let Some(found) = found else { return Ok(without_sidecar(&self.rules, keyspace::missing(namespace, name))) };
+        let other = match annotated_store(namespace, pod) {
+            Ok(Requested::NamespacesDefault) => by_default(namespace, label.as_deref()),
+            requested => requested,
+        };
+        Ok(match other.and_then(|other| keyspace::store(namespace, pod, (name, &found.data["spec"]), &other)) {
+            Ok(store) => decide(&self.rules, namespace, pod, &store, self.found(namespace, &store).await?),
             Err(refusal) => Outcome::Refused(refusal),
         })
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use annulus_crds::{StorageCluster, inject};
 use k8s_openapi::api::core::v1::{Namespace, Pod as KubePod};
 use kube::api::{Api, ListParams, PartialObjectMeta};
+use kube::runtime::reflector::ObjectRef;
 use kube::{Client, ResourceExt};
 use serde_json::json;
 use tokio::time::sleep;
@@ -20,6 +21,7 @@ use super::pod::Pod;
 use super::request::{Requested, Rules, by_default, requested};
 use super::sidecars::RUNNING;
 use crate::caches::{Caches, Counts};
+use crate::keyspace_resources::store_of;
 use crate::queue::Key;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -36,7 +38,7 @@ pub async fn count(client: &Client, injection: Option<&Injection>, caches: &Cach
         let usable = usable_clusters(&injection.rules, &caches.clusters.state());
         caches.missing_sidecars.lock().retain(|namespace, _| usable.contains_key(namespace));
         for (namespace, clusters) in usable {
-            match in_namespace(client, &injection.rules, &namespace).await {
+            match in_namespace(client, &injection.rules, caches, &namespace).await {
                 Ok(mut counts) => {
                     counts.retain(|cluster, _| clusters.contains(cluster));
                     caches.missing_sidecars.lock().insert(namespace, counts);
@@ -60,7 +62,8 @@ fn usable_clusters(rules: &Rules, clusters: &[Arc<StorageCluster>]) -> BTreeMap<
     usable
 }
 
-async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::Result<Counts> {
+async fn in_namespace(client: &Client, rules: &Rules, caches: &Caches, namespace: &str) -> kube::Result<Counts> {
+    let keyspace = |name: &str| store_of(&*caches.keyspaces.get(&ObjectRef::new(name).within(namespace))?);
     let label = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await?;
     let label = label.and_then(|namespace| namespace.labels().get(inject::INJECT).cloned());
     let api: Api<KubePod> = Api::namespaced(client.clone(), namespace);
@@ -68,7 +71,7 @@ async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::
     let mut counts = BTreeMap::new();
     loop {
         let page = api.list_metadata(&parameters).await?;
-        for cluster in page.items.iter().filter_map(|pod| lacks(rules, namespace, label.as_deref(), pod)) {
+        for cluster in page.items.iter().filter_map(|pod| lacks(rules, namespace, label.as_deref(), pod, keyspace)) {
             *counts.entry(cluster).or_default() += 1;
         }
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
@@ -78,8 +81,14 @@ async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::
     }
 }
 
-/// Returns the requested cluster if the pod is missing its sidecar.
-fn lacks(rules: &Rules, namespace: &str, label: Option<&str>, pod: &PartialObjectMeta<KubePod>) -> Option<Key> {
+/// Returns the requested cluster if the pod is missing its sidecar. `keyspace` returns the cluster of a StorageKeyspace.
+fn lacks(
+    rules: &Rules,
+    namespace: &str,
+    label: Option<&str>,
+    pod: &PartialObjectMeta<KubePod>,
+    keyspace: impl Fn(&str) -> Option<Key>,
+) -> Option<Key> {
     if pod.labels().contains_key(inject::SIDECAR) || pod.metadata.deletion_timestamp.is_some() {
         return None;
     }
@@ -90,6 +99,7 @@ fn lacks(rules: &Rules, namespace: &str, label: Option<&str>, pod: &PartialObjec
     };
     match wanted {
         Ok(Requested::Cluster(store)) => Some((store.namespace, store.name)),
+        Ok(Requested::Keyspace(name)) => keyspace(&name),
         _ => None,
     }
 }
@@ -116,12 +126,13 @@ mod tests {
     #[test]
     fn pod_without_its_requested_sidecar_is_counted() {
         let missing = |metadata: serde_json::Value, label: Option<&str>| {
-            lacks(&rules(), NAMESPACE, label, &serde_json::from_value(json!({"metadata": metadata})).unwrap())
+            lacks(&rules(), NAMESPACE, label, &serde_json::from_value(json!({"metadata": metadata})).unwrap(), demo_of)
         };
         let annotated = json!({"annotations": {"annulus.dev/inject": "demo"}});
         assert_eq!(missing(annotated.clone(), None), demo_of(NAMESPACE));
         assert_eq!(missing(json!({}), Some("demo")), demo_of(NAMESPACE));
         assert_eq!(missing(json!({}), Some("demo.stores")), demo_of("stores"));
+        assert_eq!(missing(json!({"annotations": {"annulus.dev/keyspace": "orders"}}), None), demo_of("orders"));
         for (metadata, label) in [
             (json!({}), None),
             (json!({"annotations": {"annulus.dev/inject": "false"}}), Some("demo")),

@@ -39,6 +39,7 @@ pub mod certificates;
 mod credentials;
 pub mod issue;
 pub mod keeper;
+mod keyspace;
 pub mod lookups;
 pub mod missing;
 pub mod patch;

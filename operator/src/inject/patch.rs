@@ -10,8 +10,9 @@
 //! since then get the endpoint variable.
 
 use annulus_crds::inject::{
-    CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, METRICS_TLS, METRICS_TLS_SECRET, SIDECAR, VERSION,
+    CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, KEYSPACE, METRICS_TLS, METRICS_TLS_SECRET, SIDECAR, VERSION,
 };
+use annulus_crds::storage_keyspace::keyspace_name;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -70,16 +71,16 @@ pub fn decide(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: F
     let (Some(metadata), Some(spec)) = (&pod.metadata, &pod.spec) else {
         return Outcome::Refused(Refusal("the pod has no metadata or no spec".to_owned()));
     };
+    // Only a token selects a keyspace, also in an open store.
+    let keyspace = pod.annotation(KEYSPACE);
+    let found = if found == Found::Plain && keyspace.is_some() { Found::WithTls } else { found };
     match has_sidecar(rules, namespace, pod, spec, store) {
         Ok(true) => return add_missing_variables(pod, spec, found),
         Ok(false) => {}
         Err(refusal) => return Outcome::Refused(refusal),
     }
     if let Some(why) = missing_cluster_reason(namespace, store, found) {
-        return match rules.missing {
-            Missing::Refuse => Outcome::Refused(Refusal(why)),
-            Missing::Allow => Outcome::Untouched(Some(format!("{why}; the pod starts without its sidecar"))),
-        };
+        return without_sidecar(rules, why);
     }
     let options = match checked_options(rules, pod, spec) {
         Ok(options) => options,
@@ -104,14 +105,27 @@ pub fn decide(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: F
         steps.push(Addition::new("/spec/volumes/-", credentials::metrics_volume(secret)));
         credentials::mount_metrics(&mut sidecar);
     }
+    if let Some((name, port)) = keyspace.zip(options.etcd_port) {
+        let flags = ["--keyspace", &keyspace_name(namespace, name), "--etcd-listen", &format!("127.0.0.1:{port}")];
+        sidecar["args"].as_array_mut().expect("the sidecar has this list").extend(flags.map(Value::from));
+    }
     steps.push(add_to_list("/spec/initContainers", spec.init_containers.is_some().then_some("0"), sidecar));
     steps.push(add_to_map("/metadata/labels", metadata.labels.is_some(), SIDECAR, &store.name));
+    steps.extend(keyspace.map(|name| add_to_map("/metadata/labels", true, KEYSPACE, name)));
     // This also corrects a label that was copied from another pod.
     if pod.label(CLUSTER_NAMESPACE).unwrap_or(namespace) != store.namespace {
         steps.push(add_to_map("/metadata/labels", true, CLUSTER_NAMESPACE, &store.namespace));
     }
     steps.push(add_to_map("/metadata/annotations", metadata.annotations.is_some(), VERSION, &rules.version));
     Outcome::Patched(steps)
+}
+
+/// Returns the decision for a pod whose cluster or keyspace does not exist.
+pub(super) fn without_sidecar(rules: &Rules, why: String) -> Outcome {
+    match rules.missing {
+        Missing::Refuse => Outcome::Refused(Refusal(why)),
+        Missing::Allow => Outcome::Untouched(Some(format!("{why}; the pod starts without its sidecar"))),
+    }
 }
 
 fn volume_name_taken(name: &str) -> Outcome {
@@ -193,6 +207,9 @@ fn has_sidecar(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &S
         Some(_) if served != store.namespace => {
             foreign(&format!("it is for a cluster of namespace {}", quoted(served)))
         }
+        Some(_) if pod.annotation(KEYSPACE).is_some_and(|name| pod.label(KEYSPACE) != Some(name)) => {
+            foreign("it does not serve the requested keyspace")
+        }
         Some(label) if label == cluster => Ok(true),
         Some(label) => foreign(&format!("it is for the cluster {}, but the pod requests {cluster}", quoted(label))),
         None => foreign("the label is missing"),
@@ -235,10 +252,11 @@ fn checked_options(rules: &Rules, pod: &Pod, spec: &Spec) -> Result<Options, Ref
         for port in container.ports.0.iter().filter(|port| port.protocol.is_empty() || port.protocol == "TCP") {
             let taken = [port.container, if spec.host_network { port.host } else { 0 }];
             for (ours, what, key) in [
-                (options.port, "for the store", annulus_crds::inject::PORT),
-                (options.status_port, "for probes", annulus_crds::inject::STATUS_PORT),
+                (Some(options.port), "for the store", annulus_crds::inject::PORT),
+                (Some(options.status_port), "for probes", annulus_crds::inject::STATUS_PORT),
+                (options.etcd_port, "for the keyspace", annulus_crds::inject::ETCD_PORT),
             ] {
-                if taken.contains(&i64::from(ours)) {
+                if let Some(ours) = ours.filter(|ours| taken.contains(&i64::from(*ours))) {
                     return Err(Refusal(format!(
                         "container {} listens on port {ours}, which the sidecar needs {what}: choose another \
                          port for the sidecar with the pod annotation {key}",

@@ -25,8 +25,16 @@ pub const MIRROR: &str = "kubernetes.io/config.mirror";
 const SYSTEM: &str = "kubernetes.io/os";
 
 /// The labels and annotations to keep, in addition to [`inject::OPTIONS`].
-const KNOWN: [&str; 7] =
-    [inject::INJECT, inject::SIDECAR, inject::CLUSTER_NAMESPACE, inject::VERSION, MIRROR, SYSTEM, labels::MANAGED_BY];
+const KNOWN: [&str; 8] = [
+    inject::INJECT,
+    inject::KEYSPACE,
+    inject::SIDECAR,
+    inject::CLUSTER_NAMESPACE,
+    inject::VERSION,
+    MIRROR,
+    SYSTEM,
+    labels::MANAGED_BY,
+];
 
 /// Defines a struct that deserializes only from a JSON object. Absent and `null` fields get their default.
 macro_rules! read_object {
@@ -96,6 +104,7 @@ read_object! {
         init_containers: Option<Bounded<Container, MOST_CONTAINERS>> = "initContainers",
         /// `None` if the field is absent.
         volumes: Option<Volumes> = "volumes",
+        service_account: String = "serviceAccountName",
         host_network: bool = "hostNetwork",
         dns_policy: String = "dnsPolicy",
         dns: Dns = "dnsConfig",

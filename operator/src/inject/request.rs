@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use annulus_crds::storage_keyspace::MAX_NAME_BYTES;
 use annulus_crds::{inject, labels, quantity, security};
 
 use super::pod::{MIRROR, Pod, Spec};
@@ -52,6 +53,8 @@ pub enum Requested {
     Nothing(Option<String>),
     /// A sidecar of this cluster.
     Cluster(Store),
+    /// A sidecar for the StorageKeyspace of this name, and for its cluster.
+    Keyspace(String),
     /// The label of the namespace decides.
     NamespacesDefault,
 }
@@ -84,15 +87,32 @@ pub fn requested(rules: &Rules, namespace: &str, pod: &Pod) -> Result<Requested,
     {
         return Ok(Requested::Nothing(None));
     }
-    let annotated = pod.annotation(inject::INJECT);
+    let (annotated, keyspace) = (pod.annotation(inject::INJECT), pod.annotation(inject::KEYSPACE));
     if annotated == Some(inject::NEVER) {
-        return Ok(Requested::Nothing(None));
+        let warning =
+            || format!("{} has no effect, because {} is `{}`", inject::KEYSPACE, inject::INJECT, inject::NEVER);
+        return Ok(Requested::Nothing(keyspace.map(|_| warning())));
     }
     if pod.spec.as_ref().is_some_and(Spec::is_for_windows) {
         let warning = format!("{}: a pod for Windows gets no sidecar, which runs on Linux only", inject::INJECT);
-        return Ok(Requested::Nothing(annotated.map(|_| warning)));
+        return Ok(Requested::Nothing(annotated.or(keyspace).map(|_| warning)));
     }
-    match annotated {
+    match keyspace {
+        Some(name) if name.len() <= MAX_NAME_BYTES && name.split('.').all(is_dns_word) => {
+            Ok(Requested::Keyspace(name.to_owned()))
+        }
+        Some(text) => Err(Refusal(format!(
+            "the pod's annotation {} is {}: it must be the name of a StorageKeyspace in the pod's namespace",
+            inject::KEYSPACE,
+            quoted(text)
+        ))),
+        None => annotated_store(namespace, pod),
+    }
+}
+
+/// Returns the request in the annotation that names a cluster.
+pub fn annotated_store(namespace: &str, pod: &Pod) -> Result<Requested, Refusal> {
+    match pod.annotation(inject::INJECT) {
         None => Ok(Requested::NamespacesDefault),
         Some(text) => parse_store(text, namespace, "the pod's annotation").map(Requested::Cluster),
     }
@@ -165,6 +185,8 @@ pub struct Options {
     pub port: u16,
     /// The port for probes and metrics.
     pub status_port: u16,
+    /// The port of the etcd API, if the pod has a keyspace.
+    pub etcd_port: Option<u16>,
     /// The CPU request.
     pub cpu: String,
     pub cpu_limit: Option<String>,
@@ -201,6 +223,10 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
     let options = Options {
         port: own_port(pod)?,
         status_port: port(pod, inject::STATUS_PORT, inject::DEFAULT_STATUS_PORT)?,
+        etcd_port: pod
+            .annotation(inject::KEYSPACE)
+            .map(|_| port(pod, inject::ETCD_PORT, inject::DEFAULT_ETCD_PORT))
+            .transpose()?,
         cpu: cpu.map_or_else(|| inject::DEFAULT_CPU.to_owned(), |(text, _)| text),
         cpu_limit: cpu_limit.map(|(text, _)| text).or_else(|| default_limit(rules, cpu_request)),
         memory: memory.clone().unwrap_or_else(|| inject::DEFAULT_MEMORY.to_owned()),
@@ -215,6 +241,9 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
             inject::STATUS_PORT,
             options.port
         )));
+    }
+    if let Some(port) = options.etcd_port.filter(|port| [options.port, options.status_port].contains(port)) {
+        return Err(Refusal(format!("{} is {port}, which is another port of the sidecar", inject::ETCD_PORT)));
     }
     Ok(options)
 }

@@ -55,6 +55,8 @@ pub mod field_managers {
     pub const SECURITY: &str = "annulus-operator/security";
     /// Jobs, the status of backups and schedules, `status.restore` and `status.finalBackup`.
     pub const BACKUPS: &str = "annulus-operator/backups";
+    /// The status of keyspaces.
+    pub const KEYSPACES: &str = "annulus-operator/keyspaces";
     /// The finalizer on a cluster.
     pub const FINALIZER: &str = "annulus-operator/finalizer";
 }

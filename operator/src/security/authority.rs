@@ -1,36 +1,46 @@
 //! The operator's CA for one store. Its key never leaves the operator's namespace.
+//!
+//! # Why a CA signs its successor
+//!
+//! Most clients of etcd read their CA bundle only at their start. With these bridges in the members' chain, they can still connect
+//! after a rotation. Members and other clients that have the new bundle ignore the bridges, and trust nothing from an old CA.
 
 use annulus_crds::{StorageCluster, annotations};
 use annulus_tls::Certificate;
-use annulus_tls::issue::{self, Authority, Validity};
+use annulus_tls::issue::{self, Authority, MAX_BRIDGES, Validity};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
 use super::blocker::{Blocker, Reason};
-use super::objects::{Objects, annotation, failed, is_managed, pair};
+use super::objects::{Objects, annotation, failed, is_managed, pair, text};
 use super::request::Request;
 use super::timing::is_due;
 use crate::rotation::Ca;
 
 /// UID of the StorageCluster. A later one with the same name may have another owner, so it gets another CA.
 const CLUSTER_UID: &str = "annulus.dev/cluster-uid";
+/// Key of the certificates with which the last CAs have signed their successors, newest first.
+const BRIDGES_KEY: &str = "bridges.crt";
 
 pub(super) fn secret_name(objects: &Objects<'_>) -> String {
     format!("annulus-ca.{}", objects.reference())
 }
 
-/// Returns the CA, after creating or replacing it if necessary. A requested replacement waits while `is_rotating`.
+/// Returns the CA and its bridges, after creating or replacing it if necessary. A requested replacement waits while `is_rotating`.
 pub(super) async fn load(
     objects: &Objects<'_>,
     request: &Request,
     is_rotating: bool,
     now_s: i64,
-) -> Result<Authority, Blocker> {
+) -> Result<(Authority, String), Blocker> {
     let (name, uid) = (secret_name(objects), objects.resource.uid().unwrap_or_default());
     let requested = annotation(objects.resource, annotations::ROTATE_CA);
     let validity = Validity::starting(now_s, request.ca_lifetime_s);
     let found = objects.read::<Secret>(objects.operator_namespace, &name).await?;
-    if let Some(secret) = found.as_ref().filter(|secret| annotation(*secret, CLUSTER_UID) == uid)
+    let own = found.as_ref().filter(|secret| annotation(*secret, CLUSTER_UID) == uid);
+    let bridges = own.and_then(|secret| text(secret, BRIDGES_KEY)).unwrap_or_default();
+    if let Some(secret) = own
         && let Some(pair) = pair(secret)
         && let [certificate] = &Certificate::all_in(pair.certificate.as_bytes())[..]
     {
@@ -46,17 +56,21 @@ pub(super) async fn load(
             // The Secret of an older release lacks some annotations. The CA works without them.
             let wanted = Secret { metadata: objects.metadata(objects.operator_namespace, &name), ..Secret::default() };
             let _ = objects.write(Some(secret), &wanted).await;
-            return Ok(Authority(pair));
+            return Ok((Authority(pair), bridges));
         }
     }
     check_cluster(objects).await?;
-    let authority = Authority::new(&format!("annulus {}", objects.reference()), validity)?;
+    let previous = own.and_then(pair).map(Authority);
+    let (authority, bridge) =
+        Authority::succeeding(previous.as_ref(), &format!("annulus {}", objects.reference()), validity)?;
+    let earlier = || bridges.split_inclusive("-----END CERTIFICATE-----\n").take(usize::from(MAX_BRIDGES) - 1);
+    let bridges = bridge.map(|bridge| bridge + &String::from_iter(earlier())).unwrap_or_default();
     let annotations = [(CLUSTER_UID, uid.as_str()), (annotations::ROTATE_CA, requested)];
-    objects
-        .write(found.as_ref(), &objects.secret(objects.operator_namespace, &name, &authority.0, &annotations))
-        .await?;
+    let mut secret = objects.secret(objects.operator_namespace, &name, &authority.0, &annotations);
+    secret.data.get_or_insert_default().insert(BRIDGES_KEY.to_owned(), ByteString(bridges.clone().into_bytes()));
+    objects.write(found.as_ref(), &secret).await?;
     tracing::info!(namespace = objects.namespace, cluster = objects.name, "created a CA");
-    Ok(authority)
+    Ok((authority, bridges))
 }
 
 /// The cache can still have a deleted StorageCluster. A CA that is created for it would never be deleted.

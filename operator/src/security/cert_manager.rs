@@ -14,8 +14,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::blocker::{Blocker, Reason};
-use super::objects::{Objects, pair, text};
+use super::objects::{Objects, digest, pair, text};
 use super::request::Request;
+
+/// The uses of the members' certificate. Clients have the first two.
+static USAGES: [&str; 3] = ["digital signature", "client auth", "server auth"];
 
 #[derive(CustomResource, Deserialize, Serialize, Clone, Debug)]
 #[kube(group = "cert-manager.io", version = "v1", kind = "Certificate", namespaced, schema = "disabled")]
@@ -32,21 +35,38 @@ pub(super) struct Issued {
 
 /// Requests the certificates of the members and the operator, and returns them in this order.
 pub(super) async fn load(objects: &Objects<'_>, issuer: &IssuerRef, request: &Request) -> Result<[Issued; 2], Blocker> {
-    let spec = |names: &[String], usages: &[&str]| {
-        let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
-        let (kind, group) =
-            (issuer.kind.as_deref().unwrap_or("Issuer"), issuer.group.as_deref().unwrap_or("cert-manager.io"));
-        json!({
-            "dnsNames": names, "ipAddresses": (!addresses.is_empty()).then_some(addresses), "usages": usages,
-            "duration": format!("{}h{}m0s", request.lifetime_s / 3600, request.lifetime_s / 60 % 60),
-            "privateKey": {"algorithm": "ECDSA", "size": 256, "encoding": "PKCS8", "rotationPolicy": "Always"},
-            "issuerRef": {"name": issuer.name, "kind": kind, "group": group},
-        })
-    };
-    let usages = ["digital signature", "client auth", "server auth"];
-    let member = certificate(objects, "member", spec(&request.names, &usages)).await;
-    let operator = certificate(objects, "operator", spec(&[operator_name(&request.member_name)], &usages[..2])).await;
+    let spec = |names, usages| spec(issuer, request, names, usages);
+    let operator_name = [operator_name(&request.member_name)];
+    let member = certificate(objects, "member", spec(&request.names, &USAGES)).await;
+    let operator = certificate(objects, "operator", spec(&operator_name, &USAGES[..2])).await;
     Ok([member?, operator?])
+}
+
+/// Requests the certificate of a user. Its subject names the members' CA, so that cert-manager renews it when that changes.
+pub(super) async fn client(
+    objects: &Objects<'_>,
+    request: &Request,
+    (role, user): (&str, &str),
+    ca: &str,
+) -> Result<Issued, Blocker> {
+    let issuer = objects.resource.spec.tls.issuer_ref.as_ref();
+    let issuer = issuer.ok_or_else(|| Reason::CertificatePending.because("the operator is changing the store's CA"))?;
+    let mut fields = spec(issuer, request, &[], &USAGES[..2]);
+    (fields["dnsNames"], fields["commonName"]) = (Value::Null, json!(user));
+    fields["subject"] = json!({"organizationalUnits": [digest(ca)]});
+    certificate(objects, role, fields).await
+}
+
+fn spec(issuer: &IssuerRef, request: &Request, names: &[String], usages: &[&str]) -> Value {
+    let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
+    let (kind, group) =
+        (issuer.kind.as_deref().unwrap_or("Issuer"), issuer.group.as_deref().unwrap_or("cert-manager.io"));
+    json!({
+        "dnsNames": names, "ipAddresses": (!addresses.is_empty()).then_some(addresses), "usages": usages,
+        "duration": format!("{}h{}m0s", request.lifetime_s / 3600, request.lifetime_s / 60 % 60),
+        "privateKey": {"algorithm": "ECDSA", "size": 256, "encoding": "PKCS8", "rotationPolicy": "Always"},
+        "issuerRef": {"name": issuer.name, "kind": kind, "group": group},
+    })
 }
 
 async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Result<Issued, Blocker> {

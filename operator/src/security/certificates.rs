@@ -31,7 +31,7 @@ const REQUEST: &str = "annulus.dev/request";
 pub(super) struct Certificates {
     secret: Option<Secret>,
     pub(super) installed: Option<Installed>,
-    source: Option<Source>,
+    pub(super) source: Option<Source>,
     operator: Option<Issued>,
 }
 
@@ -46,8 +46,8 @@ pub(super) struct Installed {
 }
 
 /// Origin of the members' certificate.
-enum Source {
-    Operator(Authority),
+pub(super) enum Source {
+    Operator { authority: Authority, bridges: String },
     CertManager(Issued),
 }
 
@@ -65,10 +65,10 @@ impl Certificates {
             }
             None => {
                 let is_rotating = found.as_ref().is_some_and(|found| digest(&found.bundle) != found.signer);
-                let authority = authority::load(objects, request, is_rotating, now_s).await?;
+                let (authority, bridges) = authority::load(objects, request, is_rotating, now_s).await?;
                 let pair = authority.operator(&request.member_name, Validity::starting(now_s, request.lifetime_s))?;
                 let operator = Issued { pair, ca: authority.0.certificate.clone() };
-                (Source::Operator(authority), operator)
+                (Source::Operator { authority, bridges }, operator)
             }
         };
         let wanted = match found {
@@ -90,7 +90,7 @@ impl Certificates {
         now_s: i64,
     ) -> Result<Option<Step>, Blocker> {
         let (Some(source), Some(installed)) = (&self.source, &self.installed) else { return Ok(None) };
-        let is_due = matches!(source, Source::Operator(_)) && timing::is_due(&installed.certificate, now_s);
+        let is_due = matches!(source, Source::Operator { .. }) && timing::is_due(&installed.certificate, now_s);
         let situation = Situation {
             lacks_ca: !installed.bundle.contains(source.ca()),
             has_old_cas: installed.bundle != source.ca(),
@@ -148,16 +148,16 @@ impl Certificates {
 }
 
 impl Source {
-    fn ca(&self) -> &str {
+    pub(super) fn ca(&self) -> &str {
         match self {
-            Self::Operator(authority) => &authority.0.certificate,
+            Self::Operator { authority, .. } => &authority.0.certificate,
             Self::CertManager(issued) => &issued.ca,
         }
     }
 
     fn request_digest(&self, request: &Request) -> String {
         match self {
-            Self::Operator(_) => digest(&format!("{} {}", request.lifetime_s, request.names.join(" "))),
+            Self::Operator { .. } => digest(&format!("{} {}", request.lifetime_s, request.names.join(" "))),
             Self::CertManager(issued) => digest(&issued.pair.certificate),
         }
     }
@@ -165,8 +165,10 @@ impl Source {
     fn issue(&self, bundle: &str, request: &Request, now_s: i64) -> Result<Installed, Blocker> {
         let Request { member_name, names, lifetime_s, .. } = request;
         let pair = match self {
-            Self::Operator(authority) => {
-                authority.member(member_name, names, Validity::starting(now_s, *lifetime_s))?
+            Self::Operator { authority, bridges } => {
+                let mut pair = authority.member(member_name, names, Validity::starting(now_s, *lifetime_s))?;
+                pair.certificate.extend(request.has_keyspaces.then_some(&**bridges));
+                pair
             }
             Self::CertManager(issued) => issued.pair.clone(),
         };
@@ -193,6 +195,11 @@ impl Installed {
         (installed.digest() == annotation(secret, annotations::CERTIFICATES)).then_some(installed)
     }
 
+    /// Whether this CA has signed the certificate.
+    pub(super) fn is_from(&self, ca: &str) -> bool {
+        self.signer == digest(ca)
+    }
+
     /// Digest of the public content.
     pub(super) fn digest(&self) -> String {
         digest(&format!("{}{}", self.bundle, self.pair.certificate))
@@ -216,6 +223,6 @@ impl Installed {
     }
 }
 
-fn leaf(pair: &Pair) -> Option<Certificate> {
+pub(super) fn leaf(pair: &Pair) -> Option<Certificate> {
     Certificate::all_in(pair.certificate.as_bytes()).into_iter().next()
 }

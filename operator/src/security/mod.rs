@@ -1,11 +1,11 @@
 //! Keeps the certificates and the security policy of each store current.
 //!
 //! ```text
-//!  authority or cert_manager ─▶ certificates (rotation decides) ─▶ the members' Secret, bundles: ConfigMaps
+//!  authority or cert_manager ─▶ certificates (rotation decides) ─▶ the members' Secret, bundles, keyspace_secrets
 //!                                     ▲
 //!                                  members: fingerprints and versions in use
 //!                                     ▼
-//!  rules, tokens, discovery, settings ─▶ policy ─▶ the store ─▶ report, access_status
+//!  rules, tokens, discovery, settings ─▶ policy, keyspace_rules ─▶ the store ─▶ report, access_status
 //! ```
 //!
 //! These rounds have their own queue, so a revocation never waits for a rolling update or a lost member. They never
@@ -25,6 +25,8 @@ mod bundles;
 mod cert_manager;
 mod certificates;
 pub mod discovery;
+mod keyspace_rules;
+mod keyspace_secrets;
 mod members;
 mod objects;
 mod policy;

@@ -14,6 +14,8 @@ pub(super) struct Request {
     pub(super) names: Vec<String>,
     pub(super) lifetime_s: i64,
     pub(super) ca_lifetime_s: i64,
+    /// Whether the store may have clients of etcd, which keep an old CA.
+    pub(super) has_keyspaces: bool,
 }
 
 impl Request {
@@ -44,7 +46,7 @@ impl Request {
             lifetime_s = lifetime_s.min(ca_lifetime_s / 3);
         }
         names.extend(tls.extra_names.iter().cloned());
-        Self { member_name, names, lifetime_s, ca_lifetime_s }
+        Self { member_name, names, lifetime_s, ca_lifetime_s, has_keyspaces: false }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use annulus_access::{MemberTlsStep, VersionedPolicy};
 use annulus_crds::security::{admin_service_account, ca_config_map, split_reference};
-use annulus_crds::{StorageAccess, StorageCluster, annotations};
+use annulus_crds::{StorageAccess, StorageCluster, StorageKeyspace, annotations};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
 use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
@@ -14,6 +14,7 @@ use kube::{Client, Resource};
 use super::access_status::{self, Finding};
 use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
+use super::keyspace_secrets::Inputs;
 use super::objects::{Objects, annotation, is_managed};
 use super::policy::Parts;
 use super::request::Request;
@@ -21,10 +22,11 @@ use super::rules::{self, Verdict};
 use super::settings::{self, Settings};
 use super::state::{Memory, SecretsRead};
 use super::tokens::Tokens;
-use super::{authority, bundles, report};
+use super::{authority, bundles, keyspace_rules, report};
 use crate::caches::Caches;
 use crate::context::Context;
 use crate::events;
+use crate::keyspace_resources;
 use crate::queue::{Key, Outcome};
 use crate::rotation::Step;
 use crate::stores::{self, NodeAddress, Stores};
@@ -58,11 +60,15 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
         return Outcome::Again(QUIET);
     }
     let mut blockers = Vec::new();
+    let mut keyspaces = keyspace_resources::of_store(&context.caches, key);
+    keyspaces.retain(|keyspace| keyspace_resources::has_access(&resource, keyspace));
+    let request = Request::new(name, namespace, &resource.spec.tls, &mut blockers);
     let mut round = Round {
         context,
         objects: Objects::new(&context.client, &resource, &context.defaults.operator_namespace),
         store_id: resource.status.as_ref().and_then(|status| status.cluster_id.as_deref()),
-        request: Request::new(name, namespace, &resource.spec.tls, &mut blockers),
+        request: Request { has_keyspaces: !keyspaces.is_empty(), ..request },
+        keyspaces: context.caches.keyspaces.is_complete().then_some(keyspaces),
         wanted: Settings::wanted(&resource.spec),
         memory: context.security.replace(&resource, Memory::default()),
         blockers,
@@ -113,6 +119,8 @@ struct Round<'a> {
     objects: Objects<'a>,
     store_id: Option<&'a str>,
     request: Request,
+    /// The resources that get a rule and a Secret. `None` if they are not known.
+    keyspaces: Option<Vec<Arc<StorageKeyspace>>>,
     wanted: Settings,
     memory: Memory,
     blockers: Vec<Blocker>,
@@ -131,8 +139,16 @@ impl Round<'_> {
         let stores = context.stores_of(self.objects.resource);
         let at = self.memory.members.probe(&*stores, self.store_id).await;
         let verdicts = self.check_rules();
-        let (stored, delay) = self.sync_policy(&*stores, &at, verdicts.as_deref()).await;
-        let is_replacing = self.sync_certificates().await;
+        let (mut stored, delay) = self.sync_policy(&*stores, &at, verdicts.as_deref()).await;
+        let keyspace_delay = self.sync_keyspace_rules(&*stores, &at, stored.as_mut()).await.err();
+        let has_unwritten = self.sync_keyspace_secrets().await;
+        self.share_keyspaces(
+            at,
+            keyspace_delay.as_ref().or(delay.as_ref().filter(|_| stored.is_none())),
+            has_unwritten,
+        );
+        self.blockers.extend(keyspace_delay);
+        let is_replacing = self.sync_certificates(has_unwritten).await || has_unwritten;
         let policy = stored.as_ref().map(|stored| &stored.policy);
         let findings =
             verdicts.iter().flatten().filter_map(|it| Some((&*it.access, Finding::of(it, policy, delay.as_ref())?)));
@@ -249,14 +265,71 @@ impl Round<'_> {
         (Some(current), written.err().map(Blocker::from))
     }
 
+    async fn sync_keyspace_rules(
+        &mut self,
+        stores: &dyn Stores,
+        at: &[NodeAddress],
+        stored: Option<&mut VersionedPolicy>,
+    ) -> Result<(), Blocker> {
+        let has_none = self.memory.has_no_keyspace_rules && !self.request.has_keyspaces;
+        let Some(stored) = stored.filter(|stored| stored.version > 0 && !has_none) else { return Ok(()) };
+        self.memory.has_no_keyspace_rules = false;
+        let (version, has_rules) =
+            keyspace_rules::write((stores, at, self.context.fence), self.objects.resource, self.keyspaces.as_deref())
+                .await?;
+        (stored.version, self.memory.has_no_keyspace_rules) = (stored.version.max(version), !has_rules);
+        Ok(())
+    }
+
+    /// Returns whether the next round must check further Secrets.
+    async fn sync_keyspace_secrets(&mut self) -> bool {
+        let Self { objects, request, memory, now_s, .. } = self;
+        // Without their CRD, there are no such resources.
+        let Some(keyspaces) = &self.keyspaces else {
+            return self.context.caches.keyspace_troubles.messages().is_empty();
+        };
+        let (Some(installed), Some(source)) = (&memory.certificates.installed, &memory.certificates.source) else {
+            return false;
+        };
+        let is_loaded = installed.bundle.contains(source.ca()) && memory.members.unconfirmed(installed).is_empty();
+        let inputs = Inputs {
+            objects,
+            request,
+            installed,
+            source,
+            is_trusted: is_loaded || installed.is_from(source.ca()),
+            now_s: *now_s,
+        };
+        memory.keyspace_secrets.sync(&inputs, keyspaces).await
+    }
+
+    /// `delay` is the reason why the store may lack the rules.
+    fn share_keyspaces(&self, at: Vec<NodeAddress>, delay: Option<&Blocker>, has_unwritten: bool) {
+        let unreadable = self
+            .memory
+            .last_read
+            .iter()
+            .flat_map(|it| it.blockers.first())
+            .find(|_| self.memory.certificates.source.is_none());
+        let results = self.keyspaces.iter().flatten().filter_map(|keyspace| {
+            let result = || self.memory.keyspace_secrets.result(keyspace.metadata.uid.as_ref()?);
+            Some((&**keyspace, delay.or(unreadable).cloned().map(Err).or_else(result)?))
+        });
+        self.context.security.share(self.objects.resource, Some(at).filter(|_| !has_unwritten), results.collect());
+    }
+
     /// Returns whether new certificates are being distributed to members or clients.
-    async fn sync_certificates(&mut self) -> bool {
-        self.advance_certificates().await;
+    async fn sync_certificates(&mut self, has_unwritten: bool) -> bool {
+        let are_keyspaces_current = !has_unwritten && self.memory.keyspace_secrets.have_current_ca();
+        let bundle = self.memory.certificates.installed.as_ref().map(|installed| installed.bundle.clone());
+        self.advance_certificates(are_keyspaces_current).await;
         let Self { objects, memory, .. } = self;
         let Some(installed) = &memory.certificates.installed else { return false };
         let failures = bundles::publish(objects, &self.context.caches.config_maps, &installed.bundle).await;
         // A namespace that rejects its ConfigMap must not block the rotation for all others.
-        let is_published = failures.iter().all(|failure| !failure.reason.is_temporary());
+        let is_in_secrets =
+            !self.request.has_keyspaces || (are_keyspaces_current && bundle.as_ref() == Some(&installed.bundle));
+        let is_published = is_in_secrets && failures.iter().all(|failure| !failure.reason.is_temporary());
         if is_published && memory.published.as_ref().is_none_or(|(bundle, _)| *bundle != installed.bundle) {
             memory.published = Some((installed.bundle.clone(), self.now_s));
         }
@@ -265,10 +338,10 @@ impl Round<'_> {
         memory.certificates.rotation().is_some() || !memory.members.unconfirmed(installed).is_empty()
     }
 
-    async fn advance_certificates(&mut self) {
+    async fn advance_certificates(&mut self, are_keyspaces_current: bool) {
         let Self { objects, memory, now_s, .. } = self;
         let Some(installed) = &memory.certificates.installed else { return };
-        let is_confirmed = memory.members.unconfirmed(installed).is_empty();
+        let is_confirmed = are_keyspaces_current && memory.members.unconfirmed(installed).is_empty();
         let published = memory.published.as_ref().filter(|(bundle, _)| *bundle == installed.bundle);
         let published_for_s = published.map_or(0, |(_, since_s)| *now_s - since_s);
         let (reason, note) =

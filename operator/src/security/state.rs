@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use annulus_crds::StorageCluster;
 use annulus_crds::security::{SecurityStatus, TlsMembers};
+use annulus_crds::{StorageCluster, StorageKeyspace};
 use kube::ResourceExt;
 
 use super::blocker::Blocker;
 use super::certificates::Certificates;
 use super::discovery::Signer;
+use super::keyspace_secrets::KeyspaceSecrets;
 use super::members::Members;
 use super::settings;
 use super::tokens::Tokens;
 use crate::queue::Key;
-use crate::stores::Credentials;
+use crate::stores::{Credentials, NodeAddress};
 
 /// The state of all stores.
 #[derive(Default)]
@@ -32,6 +33,10 @@ struct Entry {
     /// `None` before the first attempt to read them.
     credentials: Option<Credentials>,
     memory: Memory,
+    /// The members that have responded in the last round. `None` until a round has checked all keyspaces.
+    addresses: Option<Vec<NodeAddress>>,
+    /// By the UID of a StorageKeyspace: its generation, and the expiry of its certificate or the reason why clients have no access.
+    keyspaces: BTreeMap<String, (Option<i64>, Result<i64, Blocker>)>,
 }
 
 /// State that one round of a store passes to the next.
@@ -40,6 +45,9 @@ pub(super) struct Memory {
     pub(super) certificates: Certificates,
     pub(super) tokens: Tokens,
     pub(super) members: Members,
+    pub(super) keyspace_secrets: KeyspaceSecrets,
+    /// Whether the policy is known to have no rules of StorageKeyspace resources.
+    pub(super) has_no_keyspace_rules: bool,
     pub(super) last_read: Option<SecretsRead>,
     /// The bundle in the ConfigMaps, and the time since when they have it.
     pub(super) published: Option<(String, i64)>,
@@ -86,6 +94,36 @@ impl State {
         credentials.requires_tls |=
             settings::recorded(resource).is_some_and(|it| it.tls_members == TlsMembers::Required);
         credentials
+    }
+
+    /// The members that have responded in the last round, if there was one.
+    pub(crate) fn addresses(&self, resource: &StorageCluster) -> Option<Vec<NodeAddress>> {
+        self.lock().stores.get(&key(resource)).filter(|entry| entry.uid == resource.metadata.uid)?.addresses.clone()
+    }
+
+    /// The expiry of a keyspace's certificate, or the reason and the message why its clients have no access.
+    pub(crate) fn keyspace_access(
+        &self,
+        store: &StorageCluster,
+        keyspace: &StorageKeyspace,
+    ) -> Option<Result<i64, (String, String)>> {
+        let (generation, result) =
+            self.lock().stores.get(&key(store))?.keyspaces.get(keyspace.metadata.uid.as_ref()?)?.clone();
+        (generation == keyspace.metadata.generation).then(|| result.map_err(|it| (it.reason.name(), it.message)))
+    }
+
+    /// Passes the results of a round to the keyspace rounds.
+    pub(super) fn share(
+        &self,
+        store: &StorageCluster,
+        at: Option<Vec<NodeAddress>>,
+        results: Vec<(&StorageKeyspace, Result<i64, Blocker>)>,
+    ) {
+        let results =
+            results.into_iter().map(|(it, result)| (it.uid().unwrap_or_default(), (it.metadata.generation, result)));
+        self.with_entry(store, |entry| {
+            (entry.addresses, entry.keyspaces) = (at.or(entry.addresses.take()), results.collect())
+        });
     }
 
     /// Records the result of [`read`](super::discovery::read). Returns whether it has changed.

@@ -9,6 +9,7 @@
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
 //!  backups, restoring ─▶ backup_jobs ─▶ scene   the backup rounds
+//!  keyspaces ──▶ scene ──▶ nodes ─▶ member_keyspaces   the keyspace rounds, with the other two
 //!  platforms, kstatus ─▶ scene          OpenShift, Argo CD and Flux, and the phases that a person on call reads
 //!  transport                            requests to members over sockets
 //!  settings                             the command line and its variables
@@ -24,7 +25,9 @@ mod backups;
 mod certificates;
 mod damage;
 mod injecting;
+mod keyspaces;
 mod kstatus;
+mod member_keyspaces;
 mod member_security;
 mod nodes;
 mod objects;

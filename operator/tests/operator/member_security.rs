@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use annulus_access::{MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy};
+use annulus_access::{KeyspaceRules, MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy};
 use annulus_fake_kubernetes::Cluster;
 use annulus_operator::resources::pod::mounts_certificate;
 use annulus_operator::stores::{Credentials, Error};
@@ -22,6 +22,7 @@ pub const OLD_IMAGE: &str = "annulus/node:0";
 pub struct Security {
     /// All versions of the policy.
     pub history: Vec<Policy>,
+    pub keyspace_rules: KeyspaceRules,
     /// Members that do not respond, and get no new files.
     pub frozen: BTreeSet<String>,
     /// The files of each member.

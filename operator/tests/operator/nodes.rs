@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use annulus_access::VersionedPolicy;
+use annulus_access::{FullPolicy, VersionedPolicy};
 use annulus_client::admin::{Changed, Members};
+use annulus_client::keyspaces::{Keyspace, List};
 use annulus_client::node::{Bootstrap, Status};
 use annulus_client::{ClusterId, MemberId};
 use annulus_fake_kubernetes::Cluster;
 use annulus_operator::model::StoreView;
-use annulus_operator::stores::{self, NodeAddress, Stores};
+use annulus_operator::stores::{self, KeyspaceAction, NodeAddress, Stores};
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use crate::member_keyspaces::Keyspaces;
 use crate::member_security::Security;
 use crate::store::Store;
 
@@ -24,6 +26,7 @@ pub struct Nodes {
     cluster: Cluster,
     inner: Mutex<Inner>,
     security: Mutex<Security>,
+    keyspaces: Mutex<Keyspaces>,
 }
 
 /// The disk usage that members report.
@@ -53,7 +56,12 @@ struct Inner {
 impl Nodes {
     /// Creates the members, and installs their readiness check in `cluster`.
     pub fn new(cluster: &Cluster) -> Arc<Self> {
-        let nodes = Arc::new(Self { cluster: cluster.clone(), inner: Mutex::default(), security: Mutex::default() });
+        let nodes = Arc::new(Self {
+            cluster: cluster.clone(),
+            inner: Mutex::default(),
+            security: Mutex::default(),
+            keyspaces: Mutex::default(),
+        });
         let readiness = Arc::clone(&nodes);
         cluster.set_ready(move |pod| readiness.is_ready(pod));
         nodes
@@ -65,6 +73,10 @@ impl Nodes {
 
     pub fn security(&self) -> MutexGuard<'_, Security> {
         self.security.lock().unwrap()
+    }
+
+    pub fn keyspaces(&self) -> MutexGuard<'_, Keyspaces> {
+        self.keyspaces.lock().unwrap()
     }
 
     /// Returns the number of status and map requests so far.
@@ -175,6 +187,37 @@ impl Stores for Nodes {
     ) -> BoxFuture<'_, Result<u64, stores::Error>> {
         let members = self.lock().disks.values().filter(|(_, is_member)| *is_member).count();
         Box::pin(async move { self.security().put(policy, members) })
+    }
+
+    fn full_policy(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<FullPolicy, stores::Error>> {
+        let (security, mut full) = (self.security(), FullPolicy::default());
+        VersionedPolicy { version: full.version, policy: full.policy } = security.policy();
+        full.keyspace_rules = Some(security.keyspace_rules.clone());
+        Box::pin(async { Ok(full) })
+    }
+
+    fn put_full_policy(
+        &self,
+        at: Vec<NodeAddress>,
+        fence: u64,
+        full: FullPolicy,
+    ) -> BoxFuture<'_, Result<u64, stores::Error>> {
+        full.validate_keyspace_rules().unwrap();
+        self.security().keyspace_rules = full.keyspace_rules.unwrap();
+        self.put_policy(at, fence, VersionedPolicy { version: full.version, policy: full.policy })
+    }
+
+    fn keyspaces(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, stores::Error>> {
+        Box::pin(async { Ok(self.keyspaces().list()) })
+    }
+
+    fn keyspace(
+        &self,
+        _: Vec<NodeAddress>,
+        name: String,
+        action: KeyspaceAction,
+    ) -> BoxFuture<'_, Result<Keyspace, stores::Error>> {
+        Box::pin(async move { self.keyspaces().send(&name, action) })
     }
 
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, stores::Error>> {

@@ -8,6 +8,7 @@ use annulus_fake_kubernetes::{Cluster, Session};
 use annulus_operator::backups;
 use annulus_operator::caches::Caches;
 use annulus_operator::context::Context;
+use annulus_operator::keyspaces;
 use annulus_operator::metrics::Metrics;
 use annulus_operator::observe::Defaults;
 use annulus_operator::reconcile::{Error, Round, reconcile};
@@ -228,6 +229,7 @@ impl Scene {
             metrics: Arc::clone(&self.metrics),
         };
         backups::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
+        keyspaces::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
         let resource = resource?;
         if let Some(state) = &self.security {
             state.set_signer(discovery::read(&context.client).await);

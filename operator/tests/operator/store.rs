@@ -108,7 +108,7 @@ impl Store {
             let led =
                 self.map.groups().filter(|group| self.has_quorum(*group, up)).map(|group| self.groups.report(group));
             let groups = led.filter(|(leader, _)| *leader == member.id).map(|(_, report)| report).collect();
-            self.reports.take(self.now, member.id, Report { epoch: self.map.epoch, groups });
+            self.reports.take(self.now, member.id, Report { epoch: self.map.epoch, groups, usage: None });
         }
         if let Some((next, reason)) = planner::next(&self.map, &self.reports, self.now) {
             self.change(&next, reason);

@@ -45,7 +45,7 @@ const fn custom(resource: Resource) -> Resource {
     resource
 }
 
-static RESOURCES: [Resource; 22] = [
+static RESOURCES: [Resource; 23] = [
     with_status(plain("", "v1", "nodes", "Node", false)),
     with_status(plain("", "v1", "namespaces", "Namespace", false)),
     with_status(plain("", "v1", "pods", "Pod", true)),
@@ -72,6 +72,7 @@ static RESOURCES: [Resource; 22] = [
     custom(plain("cert-manager.io", "v1", "certificates", "Certificate", true)),
     custom(plain("annulus.dev", "v1alpha1", "storagebackups", "StorageBackup", true)),
     custom(plain("annulus.dev", "v1alpha1", "storagebackupschedules", "StorageBackupSchedule", true)),
+    custom(plain("annulus.dev", "v1alpha1", "storagekeyspaces", "StorageKeyspace", true)),
     with_generation(with_status(plain("batch", "v1", "jobs", "Job", true))),
     with_generation(with_status(plain("apps", "v1", "deployments", "Deployment", true))),
 ];

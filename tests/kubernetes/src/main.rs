@@ -1,6 +1,8 @@
 //! `annulus-load`: a load generator that runs as a pod next to the store under test. It sends puts and gets until it is
 //! stopped, and then checks the history for linearizability. See `tests/harness/src/load_server.rs` for its HTTP API.
 
+mod etcd;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Parser)]
 struct Arguments {
     /// Client addresses of the store, separated by commas
-    #[arg(long, value_delimiter = ',', required_unless_present_any = ["count", "s3"])]
+    #[arg(long, value_delimiter = ',', required_unless_present_any = ["count", "s3", "etcd"])]
     endpoints: Vec<String>,
     #[command(flatten)]
     credentials: Credentials,
@@ -44,6 +46,15 @@ struct Arguments {
     /// Serve S3 from this folder instead of generating load
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["endpoints", "count"])]
     s3: Option<PathBuf>,
+    /// Use a keyspace instead of generating load: through the sidecar, or with --secret
+    #[arg(long, conflicts_with_all = ["endpoints", "count", "s3"])]
+    etcd: bool,
+    /// Folder with the Secret of a StorageKeyspace
+    #[arg(long, value_name = "FOLDER", requires = "etcd")]
+    secret: Option<PathBuf>,
+    /// Send standard input to this path below /v3/, print the response, and exit
+    #[arg(long, value_name = "PATH", requires = "etcd")]
+    call: Option<String>,
     /// Listen address for /progress, /reset and /stop, or for S3
     #[arg(long, default_value = "0.0.0.0:7080")]
     listen: SocketAddr,
@@ -58,6 +69,7 @@ async fn main() -> ExitCode {
         match (&arguments.count, &arguments.s3) {
             (Some(name), _) => count(name, &arguments).await,
             (None, Some(folder)) => serve_s3(folder, arguments.listen).await,
+            (None, None) if arguments.etcd => use_keyspace(&arguments).await,
             (None, None) => load(&arguments).await,
         }
     };
@@ -90,6 +102,18 @@ async fn load(arguments: &Arguments) -> Result<(), String> {
     let listen = arguments.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("can't listen on {listen}: {error}"))?;
     serve_with_credentials(listener, config, arguments.credentials.clone()).await.map_err(|error| error.to_string())
+}
+
+async fn use_keyspace(arguments: &Arguments) -> Result<(), String> {
+    let application = etcd::Application::new(arguments.secret.as_deref())?;
+    match &arguments.call {
+        Some(path) => {
+            let body = std::io::read_to_string(std::io::stdin()).map_err(|error| error.to_string())?;
+            println!("{}", application.call(path, body.into()).await);
+        }
+        None => application.run().await,
+    }
+    Ok(())
 }
 
 async fn serve_s3(folder: &Path, listen: SocketAddr) -> Result<(), String> {

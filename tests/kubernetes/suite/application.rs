@@ -19,7 +19,7 @@ const IMAGE: &str = "annulus/load:dev";
 /// Timeout of a request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The application's container.
-const CONTAINER: &str = "app";
+pub(crate) const CONTAINER: &str = "app";
 /// Name of the injected container.
 pub(crate) const SIDECAR: &str = "annulus-sidecar";
 /// Page size for reading the ledger.

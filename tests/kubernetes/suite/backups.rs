@@ -102,7 +102,7 @@ async fn archiving_continues_when_its_node_stays_dead() {
 }
 
 /// Starts an S3 server, and creates the Secrets of the examples.
-async fn start_s3(scenario: &Scenario) {
+pub(crate) async fn start_s3(scenario: &Scenario) {
     let mut server = pod("s3", &[], &json!({}));
     merge(&mut server["spec"], &scenario.kubernetes.on_safe_node());
     server["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
@@ -128,7 +128,7 @@ async fn start_s3(scenario: &Scenario) {
 }
 
 /// Applies an example with the test's bucket and with small members. Returns its last object.
-async fn apply_example(scenario: &Scenario, name: &str) -> Value {
+pub(crate) async fn apply_example(scenario: &Scenario, name: &str) -> Value {
     let mut objects = example(scenario, name).await;
     for object in &mut objects {
         if object["kind"] == "StorageCluster" {
@@ -164,7 +164,7 @@ async fn until_resource(scenario: &Scenario, what: &str, holds: impl Fn(&Value) 
     .await
 }
 
-async fn until_archiving(scenario: &Scenario) {
+pub(crate) async fn until_archiving(scenario: &Scenario) {
     until_resource(scenario, "storagebackupschedules/nightly", |schedule| {
         condition(schedule, "Archiving").0 == "True" && !text(schedule, "/status/lastSuccess").is_empty()
     })

@@ -21,6 +21,7 @@
 //! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
 //! - [`teams`]: two teams in two namespaces share a store, and neither reaches the data of the other.
+//! - [`keyspaces`]: two teams have a keyspace each, through a restore, an upgrade, a lost node and a new CA.
 //! - [`tls`]: a plain store switches to TLS and rotates its certificate and its CA, under load.
 //! - [`metrics`]: the operator and a sidecar serve their metrics over https.
 //! - [`crowd`]: resource use of one operator with many clusters.
@@ -59,6 +60,7 @@ mod deletion;
 mod faults;
 mod identities;
 mod injection;
+mod keyspaces;
 mod kubernetes;
 mod life;
 mod load;

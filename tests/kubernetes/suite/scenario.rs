@@ -108,7 +108,7 @@ impl Drop for Scenario {
         };
         dump(&["get", "storageclusters", "--output", "yaml"]);
         dump(&["get", "storageaccesses,pods,persistentvolumeclaims,poddisruptionbudgets", "--output", "wide"]);
-        dump(&["get", "storagebackups,storagebackupschedules,jobs"]);
+        dump(&["get", "storagebackups,storagebackupschedules,storagekeyspaces,jobs"]);
         dump(&["logs", "--selector", "app.kubernetes.io/component=backup", "--tail", "15", "--prefix"]);
         dump(&["get", "events", "--sort-by", ".lastTimestamp"]);
         dump(&["logs", "--selector", "app.kubernetes.io/component=member", "--tail", "15", "--prefix"]);

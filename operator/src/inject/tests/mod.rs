@@ -3,6 +3,7 @@
 mod certificates;
 mod credentials;
 mod keeper;
+mod keyspaces;
 mod pods;
 mod properties;
 mod server;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::patch::{Found, Outcome, decide};
 use super::pod::Pod;
-use super::request::{Missing, Requested, Rules, by_default, requested};
+use super::request::{Missing, Requested, Rules, Store, by_default, requested};
 
 pub(super) const NAMESPACE: &str = "shop";
 
@@ -57,6 +58,9 @@ pub(super) fn outcome(rules: &Rules, pod: &Pod, label: Option<&str>, found: Foun
     match requested {
         Ok(Requested::Nothing(warning)) => Outcome::Untouched(warning),
         Ok(Requested::Cluster(cluster)) => decide(rules, NAMESPACE, pod, &cluster, found),
+        Ok(Requested::Keyspace(_)) => {
+            decide(rules, NAMESPACE, pod, &Store { name: "demo".to_owned(), namespace: "stores".to_owned() }, found)
+        }
         Ok(Requested::NamespacesDefault) => panic!("the namespace default is already resolved"),
         Err(refusal) => Outcome::Refused(refusal),
     }

@@ -1,0 +1,112 @@
+//! Checks the spec of a StorageKeyspace, and the limits of its namespace. Pure.
+
+use std::collections::BTreeMap;
+
+use annulus_client::keyspaces::Keyspace;
+use annulus_crds::security::KeyspaceLimits;
+use annulus_crds::storage_keyspace::{DEFAULT_HISTORY, DEFAULT_QUOTA, MAX_NAME_BYTES};
+use annulus_crds::{StorageCluster, StorageKeyspace};
+use annulus_files::units::{self, write_size};
+use annulus_types::keyspace::{HISTORY_MS, QUOTA_BYTES, Settings};
+use kube::ResourceExt;
+
+use crate::backups::report::Cause;
+use crate::keyspace_resources::{is_admitted, name_in_store};
+
+/// The quotas of all keyspaces by their names, including those that a restore will create.
+pub(super) struct Quotas(BTreeMap<String, u64>);
+
+/// Returns the settings that a resource asks for.
+pub(super) fn settings(store: &StorageCluster, resource: &StorageKeyspace) -> Result<Settings, Cause> {
+    if !is_admitted(store, resource) {
+        let namespace = resource.namespace().unwrap_or_default();
+        let message = format!(
+            "namespace {namespace} is not in spec.access.namespaces of the StorageCluster: its owner has to add it"
+        );
+        return Err(Cause::new("NamespaceNotListed", message));
+    }
+    let invalid = |message: &str| Cause::new("Invalid", message);
+    if resource.name_any().len() > MAX_NAME_BYTES {
+        return Err(invalid(&format!("the name of a StorageKeyspace can have at most {MAX_NAME_BYTES} characters")));
+    }
+    let quota_bytes = units::size(resource.spec.quota.as_deref().unwrap_or(DEFAULT_QUOTA)).ok();
+    let history = units::duration(resource.spec.history.as_deref().unwrap_or(DEFAULT_HISTORY)).ok();
+    let history_ms = history.and_then(|history| u64::try_from(history.as_millis()).ok());
+    Ok(Settings {
+        quota_bytes: quota_bytes
+            .filter(|it| QUOTA_BYTES.contains(it))
+            .ok_or_else(|| invalid("spec.quota must be from 1Mi to 8Gi"))?,
+        history_ms: history_ms
+            .filter(|it| HISTORY_MS.contains(it))
+            .ok_or_else(|| invalid("spec.history must be from 10s to 3650d"))?,
+    })
+}
+
+impl Quotas {
+    pub(super) fn of(keyspaces: &[Keyspace]) -> Self {
+        Self(keyspaces.iter().map(|keyspace| (keyspace.name.clone(), keyspace.quota_bytes)).collect())
+    }
+
+    /// Whether this quota needs more than the resource has.
+    pub(super) fn would_grow(&self, resource: &StorageKeyspace, quota_bytes: u64) -> bool {
+        self.0.get(&name_in_store(resource)).is_none_or(|current| quota_bytes > *current)
+    }
+
+    /// Counts the quota of a resource, if its namespace has room. A lower quota counts only when the store has it.
+    pub(super) fn reserve(
+        &mut self,
+        store: &StorageCluster,
+        resource: &StorageKeyspace,
+        quota_bytes: u64,
+    ) -> Result<(), Cause> {
+        if !self.would_grow(resource, quota_bytes) {
+            return Ok(());
+        }
+        let (name, namespace) = (name_in_store(resource), resource.namespace().unwrap_or_default());
+        let listed = (store.namespace().as_ref() != Some(&namespace)).then(KeyspaceLimits::default);
+        if let Some(limits) = store.spec.access.keyspaces.get(&namespace).cloned().or(listed) {
+            let prefix = format!("{namespace}.");
+            let own = self
+                .0
+                .iter()
+                .filter_map(|(other, quota)| Some((other.strip_prefix(&prefix).filter(|_| *other != name)?, *quota)));
+            let others: Vec<(&str, u64)> = own.collect();
+            let sum = quota_bytes + others.iter().map(|(_, quota)| quota).sum::<u64>();
+            let current = self.0.get(&name);
+            let excess = if current.is_none() && others.len() >= limits.count as usize {
+                format!("namespace {namespace} can have {} keyspaces", limits.count)
+            } else if sum > units::size(&limits.quota).unwrap_or_default() {
+                format!(
+                    "the quotas of namespace {namespace} would add up to {}, and the limit is {}",
+                    write_size(sum),
+                    limits.quota
+                )
+            } else {
+                String::new()
+            };
+            if !excess.is_empty() {
+                return Err(Cause::new("BeyondLimits", explain(&excess, &others, current.copied())));
+            }
+        }
+        self.0.insert(name, quota_bytes);
+        Ok(())
+    }
+}
+
+fn explain(excess: &str, others: &[(&str, u64)], current: Option<u64>) -> String {
+    const SHOWN: usize = 8;
+    let kept = current.map(|quota| format!("the keyspace keeps its quota of {}, because ", write_size(quota)));
+    let mut names =
+        Vec::from_iter(others.iter().take(SHOWN).map(|(name, quota)| format!("{name} {}", write_size(*quota))));
+    names.extend((others.len() > SHOWN).then(|| format!("{} more", others.len() - SHOWN)));
+    let others = if names.is_empty() {
+        String::new()
+    } else {
+        format!(" Its other keyspaces, also of deleted resources: {}.", names.join(", "))
+    };
+    format!(
+        "{}{excess}.{others} Lower a quota, delete a keyspace with deletionPolicy: Delete, or have the store's owner change \
+         spec.access.keyspaces",
+        kept.unwrap_or_default()
+    )
+}
