@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use annulus_crds::{StorageAccess, StorageBackupSchedule, StorageCluster};
+use annulus_crds::{StorageAccess, StorageBackupSchedule, StorageCluster, StorageKeyspace};
 use kube::core::cel::validate_cel;
 use serde::Deserialize;
 use serde_json::Value;
@@ -29,6 +29,10 @@ fn every_example_is_valid() {
             let schedule: StorageBackupSchedule = serde_json::from_value(document).unwrap();
             validate_cel(&schedule).unwrap_or_else(|errors| panic!("{}: {errors:?}", file.display()));
         }
+        for document in documents(&file).into_iter().filter(|document| document["kind"] == "StorageKeyspace") {
+            let keyspace: StorageKeyspace = serde_json::from_value(document).unwrap();
+            validate_cel(&keyspace).unwrap_or_else(|errors| panic!("{}: {errors:?}", file.display()));
+        }
         for document in documents(&file).into_iter().filter(|document| document["kind"] == "StorageCluster") {
             assert_eq!(document["apiVersion"], "annulus.dev/v1alpha1", "{}", file.display());
             let cluster: StorageCluster =
@@ -38,7 +42,7 @@ fn every_example_is_valid() {
         }
     }
     clusters.sort();
-    assert_eq!(clusters, ["demo", "demo", "guarded", "shared", "small", "tuned", "zones"]);
+    assert_eq!(clusters, ["demo", "demo", "guarded", "shared", "shared", "small", "tuned", "zones"]);
 }
 
 #[test]

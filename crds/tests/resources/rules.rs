@@ -1,6 +1,6 @@
 //! Evaluates the schema's validation rules as the API server would, without a cluster.
 
-use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
+use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster, StorageKeyspace};
 use kube::core::cel::{validate_cel, validate_cel_update};
 use serde_json::{Value, json};
 
@@ -166,6 +166,20 @@ fn a_schedule_needs_five_fields_and_a_retention() {
             json!({"cluster": "demo", "destination": {"url": "gs://a"}, "schedule": times, "retention": retention});
         let errors =
             format!("{:?}", validate_cel(&StorageBackupSchedule::new("s", serde_json::from_value(spec).unwrap())));
+        assert!(errors.contains(reason), "{errors}");
+    }
+}
+
+#[test]
+fn a_keyspace_keeps_its_store_and_restores_from_one_source() {
+    let keyspace = |spec: Value| StorageKeyspace::new("k", serde_json::from_value(spec).unwrap());
+    let old = keyspace(json!({"cluster": "demo"}));
+    assert!(validate_cel_update(&keyspace(json!({"cluster": "demo", "restore": {"backup": "b"}})), &old).is_ok());
+    for (spec, reason) in [
+        (json!({"cluster": "other"}), "cluster can't be changed"),
+        (json!({"cluster": "demo", "restore": {"backup": "b", "schedule": "s"}}), "can't be combined"),
+    ] {
+        let errors = format!("{:?}", validate_cel_update(&keyspace(spec), &old));
         assert!(errors.contains(reason), "{errors}");
     }
 }

@@ -84,6 +84,7 @@ struct Configure<T: Args> {
 
 /// Arguments of `keyspaces import`.
 #[derive(Debug, Args)]
+#[group(id = "source")]
 pub struct Import {
     /// Name of the keyspace. It must be empty, or not exist
     pub name: Name,

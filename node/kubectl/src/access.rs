@@ -1,4 +1,4 @@
-//! The StorageAccess resources that refer to a store. They are read field by field, because they can be of a newer version.
+//! The StorageAccess or StorageKeyspace resources that refer to a store. They are read field by field, because they can be of a newer version.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +31,13 @@ pub(crate) struct Rejected {
 }
 
 impl Accesses {
-    /// Searches the store's namespace and those that it admits.
+    /// Returns the StorageAccess resources.
     pub(crate) async fn of(server: &Server, cluster: &Cluster) -> Self {
-        let resource = ApiResource::erase::<StorageAccess>(&());
+        Self::search(server, cluster, ApiResource::erase::<StorageAccess>(&())).await
+    }
+
+    /// Searches the store's namespace and those that it admits.
+    pub(crate) async fn search(server: &Server, cluster: &Cluster, resource: ApiResource) -> Self {
         let namespaces: BTreeSet<&String> = cluster.other_namespaces.iter().chain([&cluster.namespace]).collect();
         let search = async |namespace| {
             let api = Api::<DynamicObject>::namespaced_with(server.client.clone(), namespace, &resource);
@@ -56,7 +60,8 @@ impl Accesses {
                 }
             }
         }
-        let unsearched = last_error.map(|error| format!("StorageAccess resources in {}: {error}", failed.join(", ")));
+        let unsearched =
+            last_error.map(|error| format!("{} resources in {}: {error}", resource.kind, failed.join(", ")));
         Self { objects, unsearched }
     }
 

@@ -5,14 +5,14 @@ use std::io;
 use std::pin::pin;
 
 use annulus_api::route::Route;
-use annulus_crds::{StorageBackup, StorageBackupSchedule, labels};
+use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageKeyspace, labels};
 use futures_util::io::AsyncReadExt;
 use futures_util::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, ListParams, LogParams};
-use kube::core::DynamicObject;
+use kube::core::{ApiResource, DynamicObject};
 use kube::{Error, ResourceExt};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -50,10 +50,13 @@ pub(crate) async fn collect(
     let client = &server.client;
     archive.add(versions(server).await)?;
     archive.add(Entry::object("storagecluster.yaml", object))?;
-    let accesses = Accesses::of(server, cluster).await;
-    archive.add(listed("storageaccesses.yaml", &Ok::<_, String>(accesses.objects)))?;
-    if let Some(why) = accesses.unsearched {
-        archive.add(Entry::Missing { name: "a part of storageaccesses.yaml".to_owned(), why })?;
+    for resource in [ApiResource::erase::<StorageAccess>(&()), ApiResource::erase::<StorageKeyspace>(&())] {
+        let name = format!("{}.yaml", resource.plural);
+        let found = Accesses::search(server, cluster, resource).await;
+        archive.add(listed(&name, &Ok::<_, String>(found.objects)))?;
+        if let Some(why) = found.unsearched {
+            archive.add(Entry::Missing { name: format!("a part of {name}"), why })?;
+        }
     }
     let ours = ListParams::default().labels(&format!(
         "{}={},{}={}",

@@ -27,7 +27,7 @@ fn published(scene: &Scene) -> String {
 }
 
 /// Runs until the old CA is gone. At all times, each member must be trusted by all members, and by clients with a bundle of 90 s ago.
-async fn rotate(scene: &mut Scene) {
+pub async fn rotate(scene: &mut Scene) {
     let (old, pods) = (files(scene), scene.pod_uids());
     let mut bundles = VecDeque::from(vec![published(scene); 10]);
     for _ in 0..80 {
@@ -143,16 +143,25 @@ async fn a_deleted_store_leaves_no_key_and_returns_with_a_new_ca() {
     assert!(scene.status().cluster_id == id && !before.is_trusted_by(&published(&scene)));
 }
 
-/// Writes the Secrets of both Certificates with a new CA, as cert-manager would.
+/// Writes the Secrets of all Certificates with a new CA.
 async fn issue(scene: &Scene) -> String {
+    let authority = Authority::new("company", Validity::starting(scene.cluster.now_seconds(), DAY_S)).unwrap();
+    issue_from(scene, &authority).await;
+    authority.0.certificate
+}
+
+/// Writes the Secrets of all Certificates, as cert-manager would.
+pub async fn issue_from(scene: &Scene, authority: &Authority) {
     let validity = Validity::starting(scene.cluster.now_seconds(), DAY_S);
-    let authority = Authority::new("company", validity).unwrap();
     let request =
         http::Request::get("/apis/cert-manager.io/v1/namespaces/default/certificates").body(Vec::new()).unwrap();
     let list: Value = scene.cluster.client().request(request).await.unwrap();
     for spec in list["items"].as_array().unwrap().iter().map(|item| &item["spec"]) {
-        let names: Vec<String> = from_value(spec["dnsNames"].clone()).unwrap();
-        let pair = authority.member(&names[0], &names, validity).unwrap();
+        let names: Vec<String> = from_value(spec["dnsNames"].clone()).unwrap_or_default();
+        let pair = match names.first() {
+            Some(name) => authority.member(name, &names, validity).unwrap(),
+            None => authority.user(spec["commonName"].as_str().unwrap(), validity).unwrap(),
+        };
         let mut metadata = spec["secretTemplate"].clone();
         metadata["name"] = spec["secretName"].clone();
         put_secret(
@@ -161,7 +170,6 @@ async fn issue(scene: &Scene) -> String {
             &[("tls.crt", &pair.certificate), ("tls.key", &pair.key), ("ca.crt", &authority.0.certificate)],
         );
     }
-    authority.0.certificate
 }
 
 #[tokio::test]

@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 
 use annulus_crds::{StorageBackupSchedule, StorageKeyspace, StorageKeyspaceStatus, annotations};
-use annulus_tls::issue::Pair;
+use annulus_tls::issue::{Authority, Pair, Validity};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::{Value, from_value, json};
 
 use crate::access::put_secret;
 use crate::backup_jobs::destination;
+use crate::certificates::{issue_from, rotate};
 use crate::member_security::Files;
 use crate::nodes::NAMESPACE;
 use crate::scene::Scene;
@@ -78,7 +79,7 @@ impl Scene {
     }
 
     fn add_schedule(&self) {
-        let spec = json!({"cluster": "demo", "destination": destination(), "schedule": "0 3 * * *", "suspend": true});
+        let spec = json!({"cluster": "demo", "destination": destination(), "schedule": "0 3 * * *", "retention": {"count": 1}, "suspend": true});
         self.cluster.create(&StorageBackupSchedule::new("nightly", from_value(spec).unwrap())).unwrap();
     }
 }
@@ -203,6 +204,27 @@ async fn files_that_are_90_seconds_old_work_during_a_renewal_and_a_rotation() {
     let chain = Files::read(&scene.cluster).unwrap().pair.certificate;
     let bridge = chain.split_inclusive("-----END CERTIFICATE-----\n").nth(1).unwrap().to_owned();
     assert!(Pair { certificate: bridge, key: String::new() }.is_signed_by(&first.bundle));
+}
+
+#[tokio::test]
+async fn cert_manager_issues_the_certificate_of_a_keyspace() {
+    let mut scene = Scene::for_teams().await;
+    let authority = Authority::new("company", Validity::starting(scene.cluster.now_seconds(), 86_400)).unwrap();
+    scene.change(json!({"tls": {"issuerRef": {"name": "company"}}}));
+    scene.until_waiting_for("CertificatePending").await;
+    issue_from(&scene, &authority).await;
+    rotate(&mut scene).await;
+    for _ in 0..2 {
+        scene.add_keyspace(TEAM, "db", json!({}));
+        scene.until_keyspace(TEAM, "db", "Pending CertificatePending").await;
+        issue_from(&scene, &authority).await;
+        scene.ready("db").await;
+        let files = scene.files_of("db");
+        assert!(files.pair.is_signed_by(&authority.0.certificate) && files.bundle == authority.0.certificate);
+        assert_eq!(scene.keyspace_of(&files).as_deref(), Some("team.db"));
+        scene.delete_keyspace("db").await;
+        scene.cluster.settle();
+    }
 }
 
 #[tokio::test]

@@ -112,7 +112,10 @@ async fn a_keyspace_returns_to_any_archived_point() {
     restore(&points[0].1, "--replace --dry-run", 0, "would restore");
     restore(&points[0].1, "--as copy", 0, "`copy` with 3 keys");
     assert_eq!((keys(&etcd).await, admin.keyspace("copy").await.unwrap().keys), (points[2].0.clone(), 3));
-    restore(&points[1].1, "--replace", 0, "with 2 keys");
+    let once = format!("--replace --if-id {} --quota 5MiB", admin.keyspace("default").await.unwrap().id.unwrap());
+    restore(&points[1].1, &once, 0, "with 2 keys");
+    restore(&points[0].1, &once, 1, "has another id");
+    assert_eq!(admin.keyspace("default").await.unwrap().quota_bytes, 5 << 20);
     put(&etcd, "e", "after a restore", 0).await;
     points.push((keys(&etcd).await, next_point(&storage).await));
     drop(archiver);

@@ -42,7 +42,6 @@ async fn a_sidecar_serves_only_the_keyspace_that_it_names_and_may_use() {
     assert_eq!(lines.next().await.unwrap()["created"], true);
     let killed = dev.kill(0);
     dev.until_restarted(0, killed).await;
-    // It is larger than a message that the sidecar collects.
     let large = "v".repeat(1 << 20);
     let revision = super::scene::put(&etcd, "owner", &large).await;
     let event = lines.next().await.unwrap()["events"][0]["kv"].take();
@@ -50,6 +49,7 @@ async fn a_sidecar_serves_only_the_keyspace_that_it_names_and_may_use() {
     for number in 0..8 {
         alice.put(&format!("large/{number}"), &large).await.unwrap();
     }
+    // The response is larger than a message that the sidecar collects.
     assert_eq!(etcd.all().await["kvs"].as_array().unwrap().len(), 9);
 
     // The keyspace is created again while the sidecar can't see that.
@@ -90,7 +90,7 @@ async fn the_certificate_of_a_keyspace_ends_with_its_rule_also_in_an_open_store(
     let mut connection = Connection::open(&dev.address(0), Some(&tls), None).await.unwrap();
     assert_eq!(owner(&mut connection, "").await.as_deref(), Ok("bob"));
     for name in ["shop", "default"] {
-        assert_rejected(owner(&mut connection, &format!("annulus-keyspace: {name}\r\n")).await, "permission denied");
+        assert_rejected(owner(&mut connection, &format!("annulus-keyspace: {name}")).await, "permission denied");
     }
     set_rule(None).await;
     assert_rejected(owner(&mut connection, "").await, "permission denied");

@@ -68,6 +68,7 @@ pub(super) struct VersionedPolicy {
 
 /// Gives one keyspace to all subjects. A subject can have only one keyspace.
 #[derive(Deserialize, JsonSchema)]
+#[schemars(transform = optional(&["subjects", "keyspace", "can"]))]
 struct KeyspaceRule {
     #[schemars(with = "Vec<Subject>", length(min = 1))]
     subjects: Vec<access::Subject>,

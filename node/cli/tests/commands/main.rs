@@ -293,7 +293,7 @@ fn body(fake: &Fake, request: usize) -> Value {
 #[tokio::test]
 async fn members_plan_and_history_print_text_and_json() {
     let event = json!({"epoch": 13, "first_epoch": 13, "at": null, "reason": "members", "message": "node-2 joins"});
-    let fake = Fake::start([Turn::Json(200, json!({"events": [event]}))]).await;
+    let fake = Fake::start([(); 3].map(|()| Turn::Json(200, json!({"events": [event]})))).await;
     let at = &fake.address;
     fake.set_plans([plan(at, 13, 2)]);
     let (exit, stdout, _) = run(at, &["members"]).await;

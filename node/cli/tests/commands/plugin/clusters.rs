@@ -142,7 +142,7 @@ async fn a_report_contains_readable_sources_and_lists_the_others() {
     assert_eq!(files["members/demo-a/metrics.txt"], "annulus_up 1\n");
     assert!(!files.contains_key("members/demo-b/node.previous.log"));
     assert!(files["events.yaml"].contains("About demo-a") && !files["events.yaml"].contains("About else"));
-    assert!(files["storageaccesses.yaml"].contains("name: orders"));
+    assert!(files["storageaccesses.yaml"].contains("name: orders") && files.contains_key("storagekeyspaces.yaml"));
     assert!(files["nodes.yaml"].contains("n1") && !files["nodes.yaml"].contains("n2"));
     assert!(files["storagecluster.yaml"].contains("mapEpoch: 41") && files["pods.yaml"].contains("demo-b"));
     assert!(files["contents.txt"].contains("members/demo-c/: it has no pod"), "{}", files["contents.txt"]);
