@@ -255,7 +255,7 @@ func TestEtcdctlMirrorsAKeyspaceIntoAnEtcd(t *testing.T) {
 			}
 			return nil
 		}))
-		must(m.source.Delete(m.Context(), "key/2", clientv3.WithPrefix()))
+		must(m.source.Delete(m.Context(), "key/21", clientv3.WithPrefix()))
 		must(m.source.Put(m.Context(), "later", "change"))
 	}
 }

@@ -23,7 +23,7 @@ fn can_mount() -> bool {
 
 async fn holders(store: &Store, partition: PartitionId) -> Vec<usize> {
     let ring = until("a member has the ring", WAIT_LIMIT, async || store.ring(0).await).await;
-    ring.partitions[partition.0 as usize].replicas.iter().map(|id| store.index_of(&id.to_string())).collect()
+    ring.assignments()[partition.0 as usize].replicas.iter().map(|id| store.index_of(&id.to_string())).collect()
 }
 
 #[tokio::test]

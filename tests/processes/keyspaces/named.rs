@@ -92,6 +92,7 @@ async fn the_certificate_of_a_keyspace_ends_with_its_rule_also_in_an_open_store(
     for name in ["shop", "default"] {
         assert_rejected(owner(&mut connection, &format!("annulus-keyspace: {name}")).await, "permission denied");
     }
+    connection.expect(400, "GET /v1/kv/owner\nannulus-keyspace: bank", "").await;
     set_rule(None).await;
     assert_rejected(owner(&mut connection, "").await, "permission denied");
 }

@@ -22,11 +22,21 @@ pub(super) struct Headers<'a> {
     pub(super) cluster: Option<&'a [u8]>,
     operator_fence: Option<&'a [u8]>,
     host: Option<&'a [u8]>,
+    keyspace: Option<&'a [u8]>,
 }
 
 impl<'a> Headers<'a> {
-    /// Reads and validates the headers of a request.
+    /// Reads and validates the headers of a request to the store's own API.
     pub(super) fn read(parts: &'a Parts, fault: Option<Fault>) -> Result<Self, Problem> {
+        let headers = Self::read_with_keyspace(parts, fault)?;
+        headers.keyspace.map_or(Ok(headers), |_| {
+            let detail = "`Annulus-Keyspace` is only allowed in the etcd API";
+            Err(Problem::new(Kind::InvalidHeader, detail).with("header", header::KEYSPACE.as_str()))
+        })
+    }
+
+    /// Reads and validates the headers of a call of the etcd API.
+    pub(super) fn read_with_keyspace(parts: &'a Parts, fault: Option<Fault>) -> Result<Self, Problem> {
         if let Some(fault) = fault {
             return Err(fault.into());
         }
@@ -48,6 +58,8 @@ impl<'a> Headers<'a> {
                 once(&mut headers.fence, name, value)?;
             } else if name == CLUSTER {
                 once(&mut headers.cluster, name, value)?;
+            } else if name == header::KEYSPACE {
+                once(&mut headers.keyspace, name, value)?;
             } else if name.as_str().starts_with(header::PREFIX) && name != header::EPOCH {
                 // Ignoring an unknown `Annulus-*` header would silently drop a requirement of the client.
                 let detail = format!("`{name}` is not a header that this version knows");

@@ -157,7 +157,7 @@ impl<R: Router> Received<'_, R> {
 
 /// Rejects the headers of `/v1` that the client could mistake for a protection of this call.
 fn check_headers(parts: &Parts, fault: Option<Fault>) -> Result<(), Problem> {
-    let headers = Headers::read(parts, fault)?;
+    let headers = Headers::read_with_keyspace(parts, fault)?;
     if headers.cluster.is_some() || headers.idempotency_key.is_some() {
         return Err(Problem::new(
             Kind::InvalidHeader,
