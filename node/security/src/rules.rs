@@ -45,10 +45,14 @@ pub fn edit(full: &mut FullPolicy, change: impl FnOnce(&mut Rules)) {
 /// Returns the parts of all rules that name a subject.
 pub(crate) fn of_subject(full: &FullPolicy, subject: &str) -> Rules {
     let lacks = |subjects: &[Subject]| subjects.iter().all(|named| named.to_string() != subject);
+    let may_request = |named: &Subject| match &named.service_account {
+        Some(_) => named.to_string() == subject,
+        None => subject.starts_with(&named.to_string()),
+    };
     let mut rules = of(full);
     rules.retain(|_, Parts { grants, keyspace }| {
         grants.take_if(|rule| lacks(&rule.subjects));
-        keyspace.take_if(|rule| lacks(&rule.subjects));
+        keyspace.take_if(|rule| lacks(&rule.subjects) && !rule.on_request.iter().any(may_request));
         grants.is_some() || keyspace.is_some()
     });
     rules
@@ -65,8 +69,11 @@ impl Parts {
 
     /// Returns the `spec` of the rule's document.
     pub(crate) fn to_json(&self) -> Value {
-        let Some(KeyspaceRule { subjects, keyspace, can, .. }) = &self.keyspace else { return json!(self.grants) };
+        let Some(KeyspaceRule { subjects, keyspace, can, on_request, .. }) = &self.keyspace else { return json!(self.grants) };
         let mut grant = json!({"keyspace": keyspace, "can": can});
+        if !on_request.is_empty() {
+            grant["on_request"] = json!(on_request);
+        }
         let Some(rule) = &self.grants else { return json!({"subjects": subjects, "allow": [grant]}) };
         if rule.subjects != *subjects {
             // A client that does not know keyspaces has added subjects to the other part.
@@ -74,5 +81,23 @@ impl Parts {
         }
         let allow: Value = rule.allow.iter().map(|grant| json!(grant)).chain([grant]).collect();
         json!({"subjects": rule.subjects, "allow": allow})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_names_the_service_accounts_that_can_request_its_keyspace() {
+        let on_request = json!([{"namespace": "a"}, {"namespace": "b", "serviceAccount": "app"}]);
+        let mut rule = KeyspaceRule::new(vec![Subject::user("owner")], "shop", &[Can::Read]);
+        rule.on_request = serde_json::from_value(on_request.clone()).unwrap();
+        let mut full = FullPolicy::default();
+        full.keyspace_rules = Some([("shop".to_owned(), rule)].into());
+        for (account, rules) in [("a:any", 1), ("b:app", 1), ("b:app2", 0), ("ab:any", 0)] {
+            assert_eq!(of_subject(&full, &format!("system:serviceaccount:{account}")).len(), rules, "{account}");
+        }
+        assert_eq!(of(&full)["shop"].to_json()["allow"][0]["on_request"], on_request);
     }
 }

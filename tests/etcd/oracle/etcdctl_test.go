@@ -83,7 +83,9 @@ func TestEtcdctlPrintsTheSame(t *testing.T) {
 
 func TestEtcdctlInspectsWatchesAndElects(t *testing.T) {
 	e := newEtcdctl(t)
-	members := len(e.sides[1])
+	// The fourth endpoint is a sidecar, which lists only itself.
+	members := min(3, len(e.sides[1]))
+	e.sides[1] = e.sides[1][:members]
 	for _, check := range []struct {
 		line, text string
 		count      int

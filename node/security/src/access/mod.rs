@@ -73,7 +73,11 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
             add_row(&rule.subjects, rule.allow.iter().map(grant_text).collect::<Vec<_>>().join("; "));
         }
         if let Some(rule) = &parts.keyspace {
-            add_row(&rule.subjects, format!("{} keyspace {:?}", rights_text(&rule.can), rule.keyspace));
+            let allow = format!("{} keyspace {:?}", rights_text(&rule.can), rule.keyspace);
+            add_row(&rule.subjects, allow.clone());
+            if !rule.on_request.is_empty() {
+                add_row(&rule.on_request, format!("{allow}, through a sidecar"));
+            }
         }
     }
     let text = match arguments.output {

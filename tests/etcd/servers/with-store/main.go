@@ -1,8 +1,9 @@
 // With-store runs a command against a temporary store.
 //
-//	with-store [-kill] COMMAND [ARGUMENT...]
+//	with-store [-kill] [-sidecar] COMMAND [ARGUMENT...]
 //
 // The command gets a URL as its first argument. Like a Service in Kubernetes, that address passes each connection to a running member.
+// With -sidecar, the URL is that of a sidecar. ANNULUS_ENDPOINT always has the address of the members.
 //
 // With -kill, the members are killed and restarted in turn. A write that is in progress during a kill has an unknown outcome. If the
 // command can't repeat a write, it can delay the next kill with a lock on the file in KILL_LOCK.
@@ -36,14 +37,15 @@ const notice = 200 * time.Millisecond
 
 func main() {
 	kills := flag.Bool("kill", false, "kill and restart the members in turn")
+	sidecar := flag.Bool("sidecar", false, "connect the command through a sidecar")
 	flag.Parse()
-	if err := run(*kills, flag.Args()); err != nil {
+	if err := run(*kills, *sidecar, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "with-store:", err)
 		os.Exit(1)
 	}
 }
 
-func run(kills bool, words []string) (err error) {
+func run(kills, sidecar bool, words []string) (err error) {
 	if len(words) == 0 {
 		return errors.New("the command is missing")
 	}
@@ -60,8 +62,15 @@ func run(kills bool, words []string) (err error) {
 	}
 	defer listener.Close()
 	go balance(listener, store.Addresses())
+	address := listener.Addr().String()
+	if sidecar {
+		if address, err = store.StartSidecar(); err != nil {
+			return err
+		}
+	}
 
-	command := exec.CommandContext(ctx, words[0], append([]string{"http://" + listener.Addr().String()}, words[1:]...)...)
+	command := exec.CommandContext(ctx, words[0], append([]string{"http://" + address}, words[1:]...)...)
+	command.Env = append(os.Environ(), "ANNULUS_ENDPOINT="+listener.Addr().String())
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
 	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) }
 	if !kills {
@@ -72,7 +81,7 @@ func run(kills bool, words []string) (err error) {
 		return err
 	}
 	defer os.Remove(lock.Name())
-	command.Env = append(os.Environ(), "KILL_LOCK="+lock.Name())
+	command.Env = append(command.Env, "KILL_LOCK="+lock.Name())
 	killed := make(chan error)
 	go func() { killed <- killInTurn(ctx, store, int(lock.Fd())) }()
 	err = command.Run()
