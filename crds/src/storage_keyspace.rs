@@ -170,6 +170,9 @@ pub struct KeyspaceRestoreStatus {
     pub message: String,
     /// Digest of the spec.restore that this status describes.
     pub request: String,
+    /// Time at which the operator accepted this spec.restore. A replacement fails unless it is running 10 minutes later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_at: Option<String>,
     /// Id of the keyspace that the restore replaces. No later keyspace is replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_id: Option<String>,

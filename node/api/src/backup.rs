@@ -148,7 +148,7 @@ pub struct Restore {
 names! {
     /// The effect of a restored keyspace: `new` fails if its name exists, `replace` replaces that keyspace, and `store` makes
     /// it a part of the store's unfinished restore. `import` replaces only an empty keyspace, and `import-replace` any.
-    /// These two continue each other, and need format level 14.
+    /// Both continue an unfinished import of either kind, and need format level 14.
     #[cfg_attr(test, schemars(inline))]
     LoadMode {
         New = "new",

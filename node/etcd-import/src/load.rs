@@ -141,7 +141,8 @@ impl<'a, T: Target> Load<'a, T> {
 
     /// Returns the first revision of the keyspace.
     pub(crate) async fn finish(&mut self, source_revision: u64) -> Result<u64, Failure> {
-        self.flush().await?;
+        // It fails if another run has finished the load. A repeated finish would succeed.
+        self.send().await?;
         retry(async || self.target.finish(&self.origin, self.ledger.tally(), source_revision).await).await
     }
 }

@@ -69,7 +69,9 @@ impl Parts {
 
     /// Returns the `spec` of the rule's document.
     pub(crate) fn to_json(&self) -> Value {
-        let Some(KeyspaceRule { subjects, keyspace, can, on_request, .. }) = &self.keyspace else { return json!(self.grants) };
+        let Some(KeyspaceRule { subjects, keyspace, can, on_request, .. }) = &self.keyspace else {
+            return json!(self.grants);
+        };
         let mut grant = json!({"keyspace": keyspace, "can": can});
         if !on_request.is_empty() {
             grant["on_request"] = json!(on_request);

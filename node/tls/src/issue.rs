@@ -15,8 +15,8 @@ use crate::pem::Pem;
 
 /// A certificate is valid for this long before its creation, because clocks differ.
 pub const BACKDATED_S: i64 = 600;
-/// Maximum number of bridges in one chain. See [`Authority::succeeding`].
-pub const MAX_BRIDGES: u8 = 3;
+/// Maximum number of cross-signed certificates in one chain. See [`Authority::succeeding`].
+pub const MAX_CROSS_SIGNED: u8 = 3;
 
 /// A certificate and its key, both in PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -92,14 +92,14 @@ impl Authority {
         Self::create(name, validity, 0, None).map(|(authority, _)| authority)
     }
 
-    /// A new authority that can sign its successors. Also returns its bridge: its own certificate, signed by `previous`. With that
+    /// A new authority that can sign its successors. Also returns its own certificate, cross-signed by `previous`. With that
     /// in a chain, a client that trusts only `previous` accepts the certificates of the new authority.
     pub fn succeeding(
         previous: Option<&Self>,
         name: &str,
         validity: Validity,
     ) -> Result<(Self, Option<String>), Error> {
-        Self::create(name, validity, MAX_BRIDGES, previous.filter(|previous| previous.0.signs_authorities()))
+        Self::create(name, validity, MAX_CROSS_SIGNED, previous.filter(|previous| previous.0.signs_authorities()))
     }
 
     fn create(
@@ -117,8 +117,9 @@ impl Authority {
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let authority = Self(Pair { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() });
         parameters.use_authority_key_identifier_extension = true;
-        let bridge = previous.map(|previous| Ok::<_, Error>(parameters.signed_by(&key, &previous.issuer()?)?.pem()));
-        Ok((authority, bridge.transpose()?))
+        let cross_signed =
+            previous.map(|previous| Ok::<_, Error>(parameters.signed_by(&key, &previous.issuer()?)?.pem()));
+        Ok((authority, cross_signed.transpose()?))
     }
 
     /// A certificate for members that clients reach by these DNS names and IP addresses.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use annulus_tls::issue::{Authority, MAX_BRIDGES, Pair, Validity};
+use annulus_tls::issue::{Authority, MAX_CROSS_SIGNED, Pair, Validity};
 use annulus_tls::{
     Connector, DEFAULT_MEMBER_NAME as NAME, MemberFiles, MemberTls, Options, Pem, Role, ServerTls, detect, explain,
     unix_time,
@@ -169,21 +169,21 @@ fn the_expiry_of_the_trusted_ca_counts_and_that_of_other_cas_does_not() {
 }
 
 #[tokio::test]
-async fn bridges_let_clients_with_an_old_ca_connect_but_give_its_certificates_no_access() {
-    let (mut authorities, mut bridges) =
+async fn cross_signing_lets_clients_with_an_old_ca_connect_but_gives_its_certificates_no_access() {
+    let (mut authorities, mut cross_chain) =
         (vec![Authority::succeeding(None, "test", issued(0)).unwrap().0], String::new());
-    for _ in 0..MAX_BRIDGES {
-        let (next, bridge) = Authority::succeeding(authorities.last(), "test", issued(0)).unwrap();
-        bridges.insert_str(0, &bridge.unwrap());
+    for _ in 0..MAX_CROSS_SIGNED {
+        let (next, cross_signed) = Authority::succeeding(authorities.last(), "test", issued(0)).unwrap();
+        cross_chain.insert_str(0, &cross_signed.unwrap());
         authorities.push(next);
     }
     let current = authorities.last().unwrap();
     let mut pair = current.member(NAME, &[], issued(0)).unwrap();
-    pair.certificate += &bridges;
+    pair.certificate += &cross_chain;
     let server = member(current, &pair).unwrap();
     for (trusted, issuer) in authorities.iter().map(|it| (it, current)).chain([(current, &authorities[0])]) {
         let mut identity = issuer.user("user", issued(0)).unwrap();
-        identity.certificate += &bridges;
+        identity.certificate += &cross_chain;
         let options = Options { ca: Some(trusted.0.to_pem().0), identity: Some(identity.to_pem()), server_name: None };
         let (connector, (near, far)) = (Connector::new(options).unwrap(), duplex(65536));
         let (connected, accepted) = tokio::join!(connector.connect(NAME, near), server.accept(far));

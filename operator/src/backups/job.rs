@@ -19,7 +19,7 @@ use crate::resources::pod::{container_security, merge_with_ours, pod_security};
 use crate::resources::{ADMIN_PORT, job_pod_selector};
 
 /// Label on a pod: the name of its Job.
-pub(super) const JOB_LABEL: &str = "annulus.dev/job";
+pub(crate) const JOB_LABEL: &str = "annulus.dev/job";
 pub(super) const CONTAINER: &str = "backup";
 const VOLUME_PATH: &str = "/backups";
 const KEY_PATH: &str = "/etc/annulus/encryption";
@@ -57,16 +57,24 @@ pub(crate) fn digest(text: &str) -> String {
 impl Task {
     /// Returns the name of the Job, with at most 63 characters.
     pub(crate) fn job_name(self, owner: &impl Resource) -> String {
-        let word = match self {
+        let prefix: String = owner.name_any().replace('.', "-").chars().take(40).collect();
+        format!("{prefix}-{}-{}", self.word(), suffix(owner))
+    }
+
+    /// Whether [`Self::job_name`] returns this name for some owner.
+    pub(crate) fn has_job_name(self, name: &str) -> bool {
+        name.rsplit('-').nth(1) == Some(self.word())
+    }
+
+    fn word(self) -> &'static str {
+        match self {
             Self::Create => "backup",
             Self::Delete => "delete",
             Self::Restore => "restore",
             Self::RestoreKeyspace => "keyspace",
             Self::Archive => "archive",
             Self::Verify => "verify",
-        };
-        let prefix: String = owner.name_any().replace('.', "-").chars().take(40).collect();
-        format!("{prefix}-{word}-{}", suffix(owner))
+        }
     }
 
     fn subcommand(self) -> &'static [&'static str] {

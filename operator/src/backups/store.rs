@@ -25,8 +25,11 @@ impl Store {
     /// Returns a store that exists and has its access rules.
     pub(crate) fn of(resource: &StorageCluster) -> Result<Self, Cause> {
         let name = resource.name_any();
-        let not_ready =
-            || Cause::new("ClusterNotReady", format!("the store is not ready; see `kubectl annulus status {name}`"));
+        let not_ready = || {
+            let command =
+                format!("kubectl annulus status {name} --namespace {}", resource.namespace().unwrap_or_default());
+            Cause::new("ClusterNotReady", format!("the store is not ready; see `{command}`"))
+        };
         let status = resource.status.as_ref().ok_or_else(not_ready)?;
         let (Some(id), Some(image), Some(security)) = (&status.cluster_id, &status.image, &status.security) else {
             return Err(not_ready());

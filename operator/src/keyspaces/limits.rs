@@ -13,8 +13,15 @@ use kube::ResourceExt;
 use crate::backups::report::Cause;
 use crate::keyspace_resources::{is_admitted, name_in_store};
 
-/// The quotas of all keyspaces by their names, including those that a restore will create.
-pub(super) struct Quotas(BTreeMap<String, u64>);
+/// The room of all keyspaces by their names, including those that a restore will create.
+pub(super) struct Quotas(BTreeMap<String, Room>);
+
+#[derive(Clone, Copy)]
+struct Room {
+    quota_bytes: u64,
+    /// The quota, or the size if that is larger, because a lower quota deletes no keys.
+    counted_bytes: u64,
+}
 
 /// Returns the settings that a resource asks for.
 pub(super) fn settings(store: &StorageCluster, resource: &StorageKeyspace) -> Result<Settings, Cause> {
@@ -44,12 +51,13 @@ pub(super) fn settings(store: &StorageCluster, resource: &StorageKeyspace) -> Re
 
 impl Quotas {
     pub(super) fn of(keyspaces: &[Keyspace]) -> Self {
-        Self(keyspaces.iter().map(|keyspace| (keyspace.name.clone(), keyspace.quota_bytes)).collect())
+        let room = |it: &Keyspace| Room { quota_bytes: it.quota_bytes, counted_bytes: it.quota_bytes.max(it.bytes) };
+        Self(keyspaces.iter().map(|keyspace| (keyspace.name.clone(), room(keyspace))).collect())
     }
 
     /// Whether this quota needs more than the resource has.
     pub(super) fn would_grow(&self, resource: &StorageKeyspace, quota_bytes: u64) -> bool {
-        self.0.get(&name_in_store(resource)).is_none_or(|current| quota_bytes > *current)
+        self.0.get(&name_in_store(resource)).is_none_or(|current| quota_bytes > current.counted_bytes)
     }
 
     /// Counts the quota of a resource, if its namespace has room. A lower quota counts only when the store has it.
@@ -66,10 +74,9 @@ impl Quotas {
         let listed = (store.namespace().as_ref() != Some(&namespace)).then(KeyspaceLimits::default);
         if let Some(limits) = store.spec.access.keyspaces.get(&namespace).cloned().or(listed) {
             let prefix = format!("{namespace}.");
-            let own = self
-                .0
-                .iter()
-                .filter_map(|(other, quota)| Some((other.strip_prefix(&prefix).filter(|_| *other != name)?, *quota)));
+            let own = self.0.iter().filter_map(|(other, room)| {
+                Some((other.strip_prefix(&prefix).filter(|_| *other != name)?, room.counted_bytes))
+            });
             let others: Vec<(&str, u64)> = own.collect();
             let sum = quota_bytes + others.iter().map(|(_, quota)| quota).sum::<u64>();
             let current = self.0.get(&name);
@@ -85,10 +92,13 @@ impl Quotas {
                 String::new()
             };
             if !excess.is_empty() {
-                return Err(Cause::new("BeyondLimits", explain(&excess, &others, current.copied())));
+                return Err(Cause::new(
+                    "BeyondLimits",
+                    explain(&excess, &others, current.map(|room| room.quota_bytes)),
+                ));
             }
         }
-        self.0.insert(name, quota_bytes);
+        self.0.insert(name, Room { quota_bytes, counted_bytes: quota_bytes });
         Ok(())
     }
 }
@@ -105,7 +115,7 @@ fn explain(excess: &str, others: &[(&str, u64)], current: Option<u64>) -> String
         format!(" Its other keyspaces, also of deleted resources: {}.", names.join(", "))
     };
     format!(
-        "{}{excess}.{others} Lower a quota, delete a keyspace with deletionPolicy: Delete, or have the store's owner change \
+        "{}{excess}.{others} Lower a quota and the size, delete a keyspace with deletionPolicy: Delete, or have the store's owner change \
          spec.access.keyspaces",
         kept.unwrap_or_default()
     )

@@ -20,6 +20,7 @@
 
 mod limits;
 pub mod metrics;
+mod orphans;
 mod restore;
 mod round;
 mod status;

@@ -8,7 +8,7 @@
 //!                               └── only without data ──┘
 //! ```
 //!
-//! A failed replacement is not retried, because it would delete data at a time that the user does not expect.
+//! A replacement that has failed or can't start is not retried, because it would delete data at a time that the user does not expect.
 
 use std::sync::Arc;
 
@@ -21,8 +21,11 @@ use serde_json::json;
 use crate::backups::cluster;
 use crate::backups::job::digest;
 use crate::backups::outcome::{Run, State, Step, starting};
-use crate::backups::report::{Cause, RETRY_AFTER_S};
+use crate::backups::report::{self, Cause, RETRY_AFTER_S};
 use crate::keyspace_resources::{is_bound, name_in_store};
+
+/// Time after which a replacement fails if it is not running.
+const START_WITHIN_S: i64 = 600;
 
 /// Returns the status of the current `spec.restore`, if it has one yet.
 pub(super) fn current(resource: &StorageKeyspace) -> Option<&KeyspaceRestoreStatus> {
@@ -54,8 +57,14 @@ fn with(status: &KeyspaceRestoreStatus, phase: &str, cause: Cause) -> KeyspaceRe
 }
 
 /// Returns the first status of a restore. `id` is that of the existing keyspace.
-pub(super) fn begin(resource: &StorageKeyspace, restore: &KeyspaceRestore, id: Option<u64>) -> KeyspaceRestoreStatus {
+pub(super) fn begin(
+    resource: &StorageKeyspace,
+    restore: &KeyspaceRestore,
+    id: Option<u64>,
+    now_s: i64,
+) -> KeyspaceRestoreStatus {
     let status = KeyspaceRestoreStatus {
+        accepted_at: Some(report::time(now_s)),
         request: request(restore),
         replaced_id: id.map(|id| id.to_string()),
         ..Default::default()
@@ -83,6 +92,8 @@ pub(super) fn advance(
     now_s: i64,
 ) -> (KeyspaceRestoreStatus, Option<Step>) {
     let is_replaced = id.is_some_and(|id| status.replaced_id != Some(id.to_string()));
+    let is_late = status.replaced_id.is_some()
+        && report::seconds(status.accepted_at.as_deref()).is_none_or(|at_s| now_s - at_s >= START_WITHIN_S);
     match run.map(|run| (run, &run.state)) {
         Some((_, State::Succeeded(summary))) => {
             let state =
@@ -96,6 +107,15 @@ pub(super) fn advance(
             let message = "the keyspace has been replaced, by a pod that did not report its result or by another command: check its data";
             (with(status, phases::COMPLETED, Cause::new("Replaced", message)), None)
         }
+        None if is_late => {
+            let message = format!(
+                "the restore could not start within 10 minutes, and the keyspace is unchanged. Change or remove spec.restore. \
+                 Last state: {}",
+                status.message
+            );
+            (with(status, phases::FAILED, Cause::new("NotStarted", message)), None)
+        }
+        Some((run, State::Waiting(_) | State::Stopping)) if is_late => (status.clone(), run.stop()),
         None => (
             with(status, phases::PENDING, blocker.clone().unwrap_or_else(starting)),
             blocker.is_none().then_some(Step::Start),

@@ -16,8 +16,8 @@ use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use super::limits::{self, Quotas};
-use super::restore;
 use super::status::{Finding, NEARLY_FULL};
+use super::{orphans, restore};
 use crate::backups::job::Task;
 use crate::backups::report::{self, Cause};
 use crate::backups::requests::Requests;
@@ -68,9 +68,10 @@ struct Members {
 pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     let mut resources = of_store(&context.caches, key);
     let cluster = context.caches.clusters.get(&ObjectRef::new(&key.1).within(&key.0));
+    let mut has_failed = !orphans::stop(context, key, &resources).await;
     if resources.is_empty() {
         context.metrics.keyspaces().record(key, &[]);
-        return Outcome::Gone;
+        return if has_failed { Outcome::Failed } else { Outcome::Gone };
     }
     // A new operator must not report a healthy keyspace as pending.
     let is_starting =
@@ -81,9 +82,9 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     let store = members(context, key, cluster.as_ref()).await;
     let quotas = Quotas::of(store.as_ref().map_or(&[], |store| &store.list.keyspaces));
     let mut round = Round { context, key, cluster, store, quotas, now_s: (context.defaults.clock)().as_second() };
-    // Those whose keyspace is being restored keep their room.
+    // Accepted resources come first, so that a new one can't take the room of a keyspace that is being restored.
     resources.sort_by_key(|resource| !is_bound(resource));
-    let (mut statuses, mut again, mut has_failed) = (Vec::new(), QUIET, false);
+    let (mut statuses, mut again) = (Vec::new(), QUIET);
     for cached in &resources {
         let status = match round.run(cached).await {
             Ok(status) => status,
@@ -110,7 +111,7 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
 fn delay(resource: &StorageKeyspace, status: &StorageKeyspaceStatus) -> Duration {
     let reason = report::find(&status.conditions, super::status::READY).map(|it| &*it.reason);
     match &*status.phase {
-        _ if matches!(reason, Some("AccessPending" | "StepWaits" | "PodStarting" | "Running")) => BUSY,
+        _ if matches!(reason, Some("AccessPending" | "StepWaits" | "PodStarting" | "JobStopping" | "Running")) => BUSY,
         "Ready" | "Rejected" if !has_finalizer(resource, RESTORE_FINALIZER) => QUIET,
         _ => WAITING,
     }
@@ -186,6 +187,8 @@ impl Round<'_> {
             self.remove_job(resource).await?;
         }
         let Some(cluster) = self.cluster.clone() else { return self.store.clone().map(drop).map_err(Stop::Wait) };
+        let deletes_data = resource.spec.deletion_policy == DeletionPolicy::Delete && is_admitted(&cluster, resource);
+        self.set_finalizer(resource, DATA_FINALIZER, deletes_data).await?;
         let wanted = match limits::settings(&cluster, resource) {
             Ok(settings) => settings,
             Err(cause) => {
@@ -193,7 +196,6 @@ impl Round<'_> {
                 return self.remove_job(resource).await;
             }
         };
-        self.set_finalizer(resource, DATA_FINALIZER, resource.spec.deletion_policy == DeletionPolicy::Delete).await?;
         let store = self.store.clone().map_err(Stop::Wait)?;
         finding.keyspace = store.list.keyspaces.iter().find(|it| it.name == name_in_store(resource)).cloned();
         if !store.list.unavailable.is_empty() && self.quotas.would_grow(resource, wanted.quota_bytes) {
@@ -233,12 +235,13 @@ impl Round<'_> {
         resource: &mut StorageKeyspace,
         quota_bytes: u64,
     ) -> Result<KeyspaceRestoreStatus, Stop> {
-        self.check_current(store, resource).await?;
+        self.refresh(resource).await?;
         let (wanted, (namespace, name)) = (resource.spec.restore.clone().unwrap_or_default(), self.key);
         let id = store.send(resource, KeyspaceAction::Get).await?.and_then(|keyspace| keyspace.id);
         let Some(status) = restore::current(resource).cloned() else {
-            return Ok(restore::begin(resource, &wanted, id));
+            return Ok(restore::begin(resource, &wanted, id, self.now_s));
         };
+        store.check_active()?;
         self.set_finalizer(resource, RESTORE_FINALIZER, true).await?;
         let (mut schedules, mut backups) = (self.context.caches.schedules.state(), self.context.caches.backups.state());
         schedules.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
@@ -276,7 +279,7 @@ impl Round<'_> {
         if has_ended {
             Ok(())
         } else {
-            Err(Stop::Wait(Cause::new("PodStarting", "the Job of an earlier restore is stopping")))
+            Err(Stop::Wait(Cause::new("JobStopping", "the Job of an earlier restore is stopping")))
         }
     }
 
@@ -308,9 +311,7 @@ impl Round<'_> {
 
     /// Fails if the store must not be changed for this copy of the resource.
     async fn check_current(&self, store: &Members, resource: &StorageKeyspace) -> Result<(), Stop> {
-        if store.cluster.spec.paused {
-            return Err(Stop::Wait(Cause::new("Paused", "the StorageCluster has spec.paused")));
-        }
+        store.check_active()?;
         self.refresh(resource).await
     }
 
@@ -367,6 +368,13 @@ impl Round<'_> {
 }
 
 impl Members {
+    fn check_active(&self) -> Result<(), Stop> {
+        if self.cluster.spec.paused {
+            return Err(Stop::Wait(Cause::new("Paused", "the StorageCluster has spec.paused")));
+        }
+        Ok(())
+    }
+
     /// Returns `None` if the keyspace does not exist.
     async fn send(&self, resource: &StorageKeyspace, action: KeyspaceAction) -> Result<Option<Keyspace>, Stop> {
         match self.stores.keyspace(self.at.clone(), name_in_store(resource), action).await {

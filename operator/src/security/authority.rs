@@ -2,12 +2,12 @@
 //!
 //! # Why a CA signs its successor
 //!
-//! Most clients of etcd read their CA bundle only at their start. With these bridges in the members' chain, they can still connect
-//! after a rotation. Members and other clients that have the new bundle ignore the bridges, and trust nothing from an old CA.
+//! Most clients of etcd read their CA bundle only at their start. With these cross-signed certificates in the members' chain, they can still connect
+//! after a rotation. Members and other clients that have the new bundle ignore the cross-signed certificates, and trust nothing from an old CA.
 
 use annulus_crds::{StorageCluster, annotations};
 use annulus_tls::Certificate;
-use annulus_tls::issue::{self, Authority, MAX_BRIDGES, Validity};
+use annulus_tls::issue::{self, Authority, MAX_CROSS_SIGNED, Validity};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -21,13 +21,13 @@ use crate::rotation::Ca;
 /// UID of the StorageCluster. A later one with the same name may have another owner, so it gets another CA.
 const CLUSTER_UID: &str = "annulus.dev/cluster-uid";
 /// Key of the certificates with which the last CAs have signed their successors, newest first.
-const BRIDGES_KEY: &str = "bridges.crt";
+const CROSS_SIGNED_KEY: &str = "cross-signed.crt";
 
 pub(super) fn secret_name(objects: &Objects<'_>) -> String {
     format!("annulus-ca.{}", objects.reference())
 }
 
-/// Returns the CA and its bridges, after creating or replacing it if necessary. A requested replacement waits while `is_rotating`.
+/// Returns the CA and its cross-signed certificates, after creating or replacing it if necessary. A requested replacement waits while `is_rotating`.
 pub(super) async fn load(
     objects: &Objects<'_>,
     request: &Request,
@@ -39,7 +39,7 @@ pub(super) async fn load(
     let validity = Validity::starting(now_s, request.ca_lifetime_s);
     let found = objects.read::<Secret>(objects.operator_namespace, &name).await?;
     let own = found.as_ref().filter(|secret| annotation(*secret, CLUSTER_UID) == uid);
-    let bridges = own.and_then(|secret| text(secret, BRIDGES_KEY)).unwrap_or_default();
+    let cross_chain = own.and_then(|secret| text(secret, CROSS_SIGNED_KEY)).unwrap_or_default();
     if let Some(secret) = own
         && let Some(pair) = pair(secret)
         && let [certificate] = &Certificate::all_in(pair.certificate.as_bytes())[..]
@@ -56,21 +56,24 @@ pub(super) async fn load(
             // The Secret of an older release lacks some annotations. The CA works without them.
             let wanted = Secret { metadata: objects.metadata(objects.operator_namespace, &name), ..Secret::default() };
             let _ = objects.write(Some(secret), &wanted).await;
-            return Ok((Authority(pair), bridges));
+            return Ok((Authority(pair), cross_chain));
         }
     }
     check_cluster(objects).await?;
     let previous = own.and_then(pair).map(Authority);
-    let (authority, bridge) =
+    let (authority, cross_signed) =
         Authority::succeeding(previous.as_ref(), &format!("annulus {}", objects.reference()), validity)?;
-    let earlier = || bridges.split_inclusive("-----END CERTIFICATE-----\n").take(usize::from(MAX_BRIDGES) - 1);
-    let bridges = bridge.map(|bridge| bridge + &String::from_iter(earlier())).unwrap_or_default();
+    let earlier = || cross_chain.split_inclusive("-----END CERTIFICATE-----\n").take(usize::from(MAX_CROSS_SIGNED) - 1);
+    let cross_chain = cross_signed.map(|cross_signed| cross_signed + &String::from_iter(earlier())).unwrap_or_default();
     let annotations = [(CLUSTER_UID, uid.as_str()), (annotations::ROTATE_CA, requested)];
     let mut secret = objects.secret(objects.operator_namespace, &name, &authority.0, &annotations);
-    secret.data.get_or_insert_default().insert(BRIDGES_KEY.to_owned(), ByteString(bridges.clone().into_bytes()));
+    secret
+        .data
+        .get_or_insert_default()
+        .insert(CROSS_SIGNED_KEY.to_owned(), ByteString(cross_chain.clone().into_bytes()));
     objects.write(found.as_ref(), &secret).await?;
     tracing::info!(namespace = objects.namespace, cluster = objects.name, "created a CA");
-    Ok((authority, bridges))
+    Ok((authority, cross_chain))
 }
 
 /// The cache can still have a deleted StorageCluster. A CA that is created for it would never be deleted.

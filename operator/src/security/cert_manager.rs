@@ -9,16 +9,20 @@ use annulus_crds::security::{CA_KEY, IssuerRef};
 use annulus_tls::issue::Pair;
 use annulus_tls::operator_name;
 use k8s_openapi::api::core::v1::Secret;
-use kube::CustomResource;
+use kube::{CustomResource, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::blocker::{Blocker, Reason};
 use super::objects::{Objects, digest, pair, text};
 use super::request::Request;
+use crate::text::chain;
 
 /// The uses of the members' certificate. Clients have the first two.
 static USAGES: [&str; 3] = ["digital signature", "client auth", "server auth"];
+
+/// Start of the role of a keyspace's certificate.
+const CLIENT_ROLE: &str = "keyspace-";
 
 #[derive(CustomResource, Deserialize, Serialize, Clone, Debug)]
 #[kube(group = "cert-manager.io", version = "v1", kind = "Certificate", namespaced, schema = "disabled")]
@@ -57,6 +61,19 @@ pub(super) async fn client(
     certificate(objects, role, fields).await
 }
 
+/// Returns the role of the certificate for the StorageKeyspace with this UID.
+pub(super) fn client_role(uid: &str) -> String {
+    format!("{CLIENT_ROLE}{}", &digest(uid)[..16])
+}
+
+/// Deletes the Certificate of a deleted StorageKeyspace, with its Secret. After a failure, both stay until the store is deleted.
+pub(super) async fn delete_client(objects: &Objects<'_>, uid: &str) {
+    let name = format!("{}-tls-{}", objects.name, client_role(uid));
+    if let Err(error) = objects.delete::<Certificate>(objects.namespace, &name).await {
+        tracing::warn!(name, error = chain(&error), "the Certificate of a deleted keyspace can't be deleted");
+    }
+}
+
 fn spec(issuer: &IssuerRef, request: &Request, names: &[String], usages: &[&str]) -> Value {
     let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
     let (kind, group) =
@@ -71,14 +88,14 @@ fn spec(issuer: &IssuerRef, request: &Request, names: &[String], usages: &[&str]
 
 async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Result<Issued, Blocker> {
     let (namespace, name) = (objects.namespace, format!("{}-tls-{role}", objects.name));
-    let metadata = objects.metadata(namespace, &name);
+    let mut metadata = objects.metadata(namespace, &name);
     // Read first, because cert-manager would overwrite a foreign Secret.
     let secret = objects.read::<Secret>(namespace, &name).await?;
     fields["secretName"] = json!(name);
     fields["secretTemplate"] = json!({"labels": metadata.labels, "annotations": metadata.annotations});
     let wanted = Certificate { metadata: metadata.clone(), spec: CertificateSpec { fields } };
     let written = async { objects.write(objects.read(namespace, &name).await?.as_ref(), &wanted).await };
-    written
+    let written = written
         .await
         .map_err(|error| error.reason.because(format!("spec.tls.issuerRef needs cert-manager: {}", error.message)))?;
     let Some((secret, pair)) = secret.as_ref().and_then(|secret| Some((secret, pair(secret)?))) else {
@@ -88,6 +105,9 @@ async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Re
     };
     if secret.metadata.owner_references.is_none() {
         // By default, cert-manager leaves the Secret when its Certificate is deleted.
+        if role.starts_with(CLIENT_ROLE) {
+            metadata.owner_references = Some(Vec::from_iter(written.owner_ref(&())));
+        }
         objects.write(Some(secret), &Secret { metadata, ..Secret::default() }).await?;
     }
     let ca = text(secret, CA_KEY).unwrap_or_default();

@@ -47,7 +47,7 @@ pub(super) struct Installed {
 
 /// Origin of the members' certificate.
 pub(super) enum Source {
-    Operator { authority: Authority, bridges: String },
+    Operator { authority: Authority, cross_chain: String },
     CertManager(Issued),
 }
 
@@ -65,10 +65,10 @@ impl Certificates {
             }
             None => {
                 let is_rotating = found.as_ref().is_some_and(|found| digest(&found.bundle) != found.signer);
-                let (authority, bridges) = authority::load(objects, request, is_rotating, now_s).await?;
+                let (authority, cross_chain) = authority::load(objects, request, is_rotating, now_s).await?;
                 let pair = authority.operator(&request.member_name, Validity::starting(now_s, request.lifetime_s))?;
                 let operator = Issued { pair, ca: authority.0.certificate.clone() };
-                (Source::Operator { authority, bridges }, operator)
+                (Source::Operator { authority, cross_chain }, operator)
             }
         };
         let wanted = match found {
@@ -165,9 +165,9 @@ impl Source {
     fn issue(&self, bundle: &str, request: &Request, now_s: i64) -> Result<Installed, Blocker> {
         let Request { member_name, names, lifetime_s, .. } = request;
         let pair = match self {
-            Self::Operator { authority, bridges } => {
+            Self::Operator { authority, cross_chain } => {
                 let mut pair = authority.member(member_name, names, Validity::starting(now_s, *lifetime_s))?;
-                pair.certificate.extend(request.has_keyspaces.then_some(&**bridges));
+                pair.certificate.extend(request.has_keyspaces.then_some(&**cross_chain));
                 pair
             }
             Self::CertManager(issued) => issued.pair.clone(),

@@ -20,12 +20,13 @@ use super::certificates::{Installed, Source, leaf};
 use super::objects::{CONCURRENCY, Objects, digest, pair};
 use super::request::Request;
 use super::{cert_manager, keyspace_rules, timing};
-use crate::keyspace_resources::name_in_store;
 use crate::resources::CLIENT_PORT;
 
 /// Secrets are polled, because a watch needs the permission to list all of them.
 const READ_INTERVAL_S: u64 = 60;
 const RETRY_INTERVAL_S: u64 = 5;
+/// Time for which a Secret that can't be updated delays a rotation of the CA.
+const MAX_DELAY_S: u64 = 300;
 /// Maximum number of Secrets that one round reads, so that the next revocation does not wait for all.
 const MAX_PER_ROUND: usize = 64;
 
@@ -38,6 +39,14 @@ struct Checked {
     /// Digest of the [`Inputs`].
     inputs: String,
     result: Result<Written, Blocker>,
+    /// Start of the time in which the Secret should have had a certificate from the current CA, but had none.
+    behind_since_s: Option<i64>,
+}
+
+impl Checked {
+    fn is_overdue(&self) -> bool {
+        self.behind_since_s.is_some_and(|since_s| since_s.abs_diff(self.at_s) >= MAX_DELAY_S)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -64,6 +73,11 @@ impl KeyspaceSecrets {
         let current = digest(&format!("{}{}{is_trusted}", installed.bundle, source.ca()));
         let mut known = std::mem::take(&mut self.0);
         self.0.extend(resources.iter().filter_map(|resource| known.remove_entry(resource.metadata.uid.as_ref()?)));
+        if !matches!(source, Source::Operator { .. }) {
+            for uid in known.keys() {
+                cert_manager::delete_client(inputs.objects, uid).await;
+            }
+        }
         let checked =
             |resource: &StorageKeyspace| self.0.get(resource.metadata.uid.as_ref()?).filter(|it| it.inputs == current);
         let is_due = |resource: &&Arc<StorageKeyspace>| {
@@ -77,19 +91,30 @@ impl KeyspaceSecrets {
         let writes = Vec::from_iter(due.iter().take(MAX_PER_ROUND).map(|resource| inputs.write(resource)));
         let results: Vec<_> = stream::iter(writes).buffered(CONCURRENCY).collect().await;
         for (resource, result) in due.iter().zip(results) {
-            self.0.insert(resource.uid().unwrap_or_default(), Checked { at_s: now_s, inputs: current.clone(), result });
+            let uid = resource.uid().unwrap_or_default();
+            let is_behind = !result.as_ref().is_ok_and(|written| written.has_current_ca || !is_trusted);
+            let behind_since_s = is_behind.then(|| self.0.get(&uid).and_then(|it| it.behind_since_s).unwrap_or(now_s));
+            self.0.insert(uid, Checked { at_s: now_s, inputs: current.clone(), result, behind_since_s });
         }
         due.len() > MAX_PER_ROUND
     }
 
-    /// Whether all certificates are from the current CA. A namespace that rejects its Secret does not block a rotation.
+    /// Whether all certificates are from the current CA. One team's failure does not block a rotation for long.
     pub(super) fn have_current_ca(&self) -> bool {
-        self.0.values().all(|it| it.result.as_ref().map_or_else(|it| !it.reason.is_temporary(), |it| it.has_current_ca))
+        let mut awaited = self.0.values().filter(|it| !it.is_overdue());
+        awaited.all(|it| it.result.as_ref().map_or_else(|it| !it.reason.is_temporary(), |it| it.has_current_ca))
     }
 
     /// Returns the expiry of a resource's certificate, or the reason why its Secret can't be written.
     pub(super) fn result(&self, uid: &str) -> Option<Result<i64, Blocker>> {
-        Some(self.0.get(uid)?.result.clone().map(|written| written.expires_s))
+        let checked = self.0.get(uid)?;
+        Some(match &checked.result {
+            Ok(_) if checked.is_overdue() => Err(Reason::CertificatePending.because(format!(
+                "cert-manager has not renewed the Certificate that ends with {}, and the members may reject the old one",
+                cert_manager::client_role(uid)
+            ))),
+            result => result.clone().map(|written| written.expires_s),
+        })
     }
 }
 
@@ -120,7 +145,7 @@ impl Inputs<'_> {
     ) -> Result<(Pair, bool), Blocker> {
         let Self { objects, request, installed, source, is_trusted, now_s } = *self;
         let Source::Operator { authority, .. } = source else {
-            let role = format!("keyspace-{}", &digest(&name_in_store(resource))[..16]);
+            let role = cert_manager::client_role(&resource.uid().unwrap_or_default());
             let issued = cert_manager::client(objects, request, (&role, user), source.ca()).await?;
             let is_new = issued.pair.common_name().as_deref() == Some(user) && issued.ca == source.ca();
             return match existing.filter(|pair| leaf(pair).is_some_and(|it| it.not_after_s > now_s)) {
@@ -135,8 +160,8 @@ impl Inputs<'_> {
         };
         if let Some(pair) = existing.filter(|pair| leaf(pair).is_some_and(|it| !timing::is_due(&it, now_s))) {
             let has_current_ca = pair.is_signed_by(source.ca());
-            let mut cas = installed.bundle.split_inclusive("-----END CERTIFICATE-----");
-            if has_current_ca || (!is_trusted && cas.any(|ca| pair.is_signed_by(ca))) {
+            let mut authorities = installed.bundle.split_inclusive("-----END CERTIFICATE-----");
+            if has_current_ca || (!is_trusted && authorities.any(|ca| pair.is_signed_by(ca))) {
                 return Ok((pair, has_current_ca));
             }
         }

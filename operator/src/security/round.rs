@@ -141,14 +141,14 @@ impl Round<'_> {
         let verdicts = self.check_rules();
         let (mut stored, delay) = self.sync_policy(&*stores, &at, verdicts.as_deref()).await;
         let keyspace_delay = self.sync_keyspace_rules(&*stores, &at, stored.as_mut()).await.err();
-        let has_unwritten = self.sync_keyspace_secrets().await;
+        let has_unchecked = self.sync_keyspace_secrets().await;
         self.share_keyspaces(
             at,
             keyspace_delay.as_ref().or(delay.as_ref().filter(|_| stored.is_none())),
-            has_unwritten,
+            has_unchecked,
         );
         self.blockers.extend(keyspace_delay);
-        let is_replacing = self.sync_certificates(has_unwritten).await || has_unwritten;
+        let is_replacing = self.sync_certificates(has_unchecked).await || has_unchecked;
         let policy = stored.as_ref().map(|stored| &stored.policy);
         let findings =
             verdicts.iter().flatten().filter_map(|it| Some((&*it.access, Finding::of(it, policy, delay.as_ref())?)));
@@ -284,7 +284,7 @@ impl Round<'_> {
     /// Returns whether the next round must check further Secrets.
     async fn sync_keyspace_secrets(&mut self) -> bool {
         let Self { objects, request, memory, now_s, .. } = self;
-        // Without their CRD, there are no such resources.
+        // The resources are still being listed, unless that has failed, for example because their CRD is missing.
         let Some(keyspaces) = &self.keyspaces else {
             return self.context.caches.keyspace_troubles.messages().is_empty();
         };
@@ -304,7 +304,7 @@ impl Round<'_> {
     }
 
     /// `delay` is the reason why the store may lack the rules.
-    fn share_keyspaces(&self, at: Vec<NodeAddress>, delay: Option<&Blocker>, has_unwritten: bool) {
+    fn share_keyspaces(&self, at: Vec<NodeAddress>, delay: Option<&Blocker>, has_unchecked: bool) {
         let unreadable = self
             .memory
             .last_read
@@ -315,12 +315,12 @@ impl Round<'_> {
             let result = || self.memory.keyspace_secrets.result(keyspace.metadata.uid.as_ref()?);
             Some((&**keyspace, delay.or(unreadable).cloned().map(Err).or_else(result)?))
         });
-        self.context.security.share(self.objects.resource, Some(at).filter(|_| !has_unwritten), results.collect());
+        self.context.security.share(self.objects.resource, Some(at).filter(|_| !has_unchecked), results.collect());
     }
 
     /// Returns whether new certificates are being distributed to members or clients.
-    async fn sync_certificates(&mut self, has_unwritten: bool) -> bool {
-        let are_keyspaces_current = !has_unwritten && self.memory.keyspace_secrets.have_current_ca();
+    async fn sync_certificates(&mut self, has_unchecked: bool) -> bool {
+        let are_keyspaces_current = !has_unchecked && self.memory.keyspace_secrets.have_current_ca();
         let bundle = self.memory.certificates.installed.as_ref().map(|installed| installed.bundle.clone());
         self.advance_certificates(are_keyspaces_current).await;
         let Self { objects, memory, .. } = self;

@@ -146,12 +146,12 @@ async fn a_deleted_store_leaves_no_key_and_returns_with_a_new_ca() {
 /// Writes the Secrets of all Certificates with a new CA.
 async fn issue(scene: &Scene) -> String {
     let authority = Authority::new("company", Validity::starting(scene.cluster.now_seconds(), DAY_S)).unwrap();
-    issue_from(scene, &authority).await;
+    issue_from(scene, &authority, true).await;
     authority.0.certificate
 }
 
-/// Writes the Secrets of all Certificates, as cert-manager would.
-pub async fn issue_from(scene: &Scene, authority: &Authority) {
+/// Writes the Secrets of the Certificates, as cert-manager would.
+pub async fn issue_from(scene: &Scene, authority: &Authority, with_users: bool) {
     let validity = Validity::starting(scene.cluster.now_seconds(), DAY_S);
     let request =
         http::Request::get("/apis/cert-manager.io/v1/namespaces/default/certificates").body(Vec::new()).unwrap();
@@ -160,7 +160,8 @@ pub async fn issue_from(scene: &Scene, authority: &Authority) {
         let names: Vec<String> = from_value(spec["dnsNames"].clone()).unwrap_or_default();
         let pair = match names.first() {
             Some(name) => authority.member(name, &names, validity).unwrap(),
-            None => authority.user(spec["commonName"].as_str().unwrap(), validity).unwrap(),
+            None if with_users => authority.user(spec["commonName"].as_str().unwrap(), validity).unwrap(),
+            None => continue,
         };
         let mut metadata = spec["secretTemplate"].clone();
         metadata["name"] = spec["secretName"].clone();

@@ -146,6 +146,22 @@ async fn the_limits_of_a_namespace_include_retained_data() {
 }
 
 #[tokio::test]
+async fn a_lower_quota_frees_no_room_while_the_keys_remain() {
+    let mut scene = Scene::for_teams().await;
+    scene.add_keyspace(TEAM, "a", json!({"quota": "3Gi"}));
+    scene.ready("a").await;
+    scene.nodes.keyspaces().all.get_mut("team.a").unwrap().bytes = 3 << 30;
+    scene.change_keyspace("a", json!({"quota": "1Mi"}));
+    scene.ready("a").await;
+    scene.add_keyspace(TEAM, "b", json!({}));
+    scene.until_keyspace(TEAM, "b", "Rejected BeyondLimits").await;
+    scene.change_keyspace("a", json!({"quota": "9Gi", "deletionPolicy": "Delete"}));
+    scene.until_keyspace(TEAM, "a", "Rejected Invalid").await;
+    scene.delete_keyspace("a").await;
+    scene.ready("b").await;
+}
+
+#[tokio::test]
 async fn a_busy_keyspace_causes_few_writes_and_warns_before_it_is_full() {
     let mut scene = Scene::for_teams().await;
     scene.add_keyspace(TEAM, "db", json!({}));
@@ -202,8 +218,8 @@ async fn files_that_are_90_seconds_old_work_during_a_renewal_and_a_rotation() {
         }
     }
     let chain = Files::read(&scene.cluster).unwrap().pair.certificate;
-    let bridge = chain.split_inclusive("-----END CERTIFICATE-----\n").nth(1).unwrap().to_owned();
-    assert!(Pair { certificate: bridge, key: String::new() }.is_signed_by(&first.bundle));
+    let cross_signed = chain.split_inclusive("-----END CERTIFICATE-----\n").nth(1).unwrap().to_owned();
+    assert!(Pair { certificate: cross_signed, key: String::new() }.is_signed_by(&first.bundle));
 }
 
 #[tokio::test]
@@ -212,19 +228,27 @@ async fn cert_manager_issues_the_certificate_of_a_keyspace() {
     let authority = Authority::new("company", Validity::starting(scene.cluster.now_seconds(), 86_400)).unwrap();
     scene.change(json!({"tls": {"issuerRef": {"name": "company"}}}));
     scene.until_waiting_for("CertificatePending").await;
-    issue_from(&scene, &authority).await;
+    issue_from(&scene, &authority, true).await;
     rotate(&mut scene).await;
     for _ in 0..2 {
         scene.add_keyspace(TEAM, "db", json!({}));
         scene.until_keyspace(TEAM, "db", "Pending CertificatePending").await;
-        issue_from(&scene, &authority).await;
+        issue_from(&scene, &authority, true).await;
         scene.ready("db").await;
         let files = scene.files_of("db");
         assert!(files.pair.is_signed_by(&authority.0.certificate) && files.bundle == authority.0.certificate);
         assert_eq!(scene.keyspace_of(&files).as_deref(), Some("team.db"));
         scene.delete_keyspace("db").await;
-        scene.cluster.settle();
+        let has_none =
+            |scene: &Scene| !scene.cluster.list::<Secret>(None).iter().any(|it| it.name_any().contains("keyspace"));
+        scene.until("the Secret of the Certificate is gone", has_none).await;
     }
+    // A certificate that is never issued delays a change of the CA only for some minutes.
+    scene.add_keyspace(TEAM, "db", json!({}));
+    scene.until_keyspace(TEAM, "db", "Pending CertificatePending").await;
+    let other = Authority::new("other", Validity::starting(scene.cluster.now_seconds(), 86_400)).unwrap();
+    issue_from(&scene, &other, false).await;
+    rotate(&mut scene).await;
 }
 
 #[tokio::test]
@@ -249,6 +273,30 @@ async fn a_new_keyspace_waits_for_its_restore_which_reads_only_its_namespace() {
         })
         .await;
     assert!(scene.jobs("keyspace").is_empty());
+}
+
+#[tokio::test]
+async fn a_replacement_that_could_not_start_never_starts() {
+    let mut scene = Scene::for_teams().await;
+    scene.add_keyspace(TEAM, "db", json!({}));
+    scene.ready("db").await;
+    scene.change_keyspace("db", json!({"restore": {"replace": true}}));
+    scene.until_keyspace(TEAM, "db", "Restoring BackupUnusable").await;
+    scene.cluster.advance(600);
+    scene.add_schedule();
+    assert!(scene.until_keyspace(TEAM, "db", "Failed NotStarted").await.message.contains("no StorageBackupSchedule"));
+    assert!(scene.jobs("keyspace").is_empty());
+}
+
+#[tokio::test]
+async fn a_job_does_not_outlive_a_resource_without_its_finalizer() {
+    let mut scene = Scene::for_teams().await;
+    scene.add_schedule();
+    scene.add_keyspace(TEAM, "copy", json!({"restore": {"keyspace": "db"}}));
+    scene.job("keyspace").await;
+    scene.cluster.patch::<StorageKeyspace>(TEAM, "copy", &json!({"metadata": {"finalizers": null}})).unwrap();
+    scene.delete_keyspace("copy").await;
+    scene.until("the Job is gone", |scene| scene.jobs("keyspace").is_empty()).await;
 }
 
 #[tokio::test]

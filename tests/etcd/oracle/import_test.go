@@ -195,6 +195,19 @@ func TestImportFollowsThroughCompactionsKillsAndAnInterruption(t *testing.T) {
 	m.expectEqualSides()
 }
 
+func TestImportFailsIfAnotherOneHasFinished(t *testing.T) {
+	m := newMove(t)
+	m.fill(100)
+	first, input, await := m.follow()
+	await("following")
+	m.expect(0, "equals the source", "--from", m.etcd.Addresses()[0])
+	must(io.WriteString(input, "switch\n"))
+	await("another command has finished")
+	if first.Wait() == nil {
+		t.Fatal("the first import has succeeded")
+	}
+}
+
 // certificate writes a CA, and a certificate for loopback and the user root. It returns the files of the certificate, its key and the CA.
 func certificate(t *testing.T) (files []string) {
 	folder, caKey, key := t.TempDir(), must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))

@@ -171,9 +171,10 @@ impl Sizes {
         if (large_keyspaces - small_keyspaces).min(moved) < MIN_RELIEF * full_size {
             return None;
         }
-        // The receiver can have both replicas for a time.
+        // Each of the two members can have both replicas for a time.
         let overhead = (full.disk.used_share() * full_size / full.bytes).clamp(1.0, MAX_OVERHEAD);
-        let has_room = other.disk.used_share() + overhead * large / other_size <= full.disk.used_share() - MARGIN;
+        let has_room = other.disk.used_share() + overhead * large / other_size <= full.disk.used_share() - MARGIN
+            && overhead * small / full_size <= ((1.0 - full.disk.used_share()) / 2.0).max(MIN_RELIEF);
         let gain = moved * ((2.0 * full.bytes - moved) / full_size - (2.0 * other.bytes + moved) / other_size);
         (has_room && gain > 0.0).then_some(gain)
     }

@@ -36,7 +36,7 @@ pub(super) async fn forward(
         if started.elapsed() > RETRY_FOR {
             (failures, failing_since) = (0, Instant::now());
         }
-        // The member of the previous attempt can delete the key that this one waits with.
+        // Both attempts of a lock use the same key, and the member of the first one can still delete it.
         let is_withdrawn = matches!(method, Method::Lock | Method::Campaign)
             && matches!(&failure, Failure::Status(status) if status.code == Code::Unknown)
             && std::mem::take(&mut was_withdrawn);

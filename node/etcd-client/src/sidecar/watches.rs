@@ -102,7 +102,7 @@ impl Watches {
                     request.start_revision = header.revision + 1;
                 }
                 // The application can reuse the id of a watch that it has just cancelled.
-                self.remove(response.watch_id, false);
+                self.remove(response.watch_id);
                 self.watches
                     .insert(response.watch_id, Watch { request, cluster_id: header.cluster_id, has_ended: false });
                 Ok(Action::Forward)
@@ -129,11 +129,14 @@ impl Watches {
         }
     }
 
-    fn remove(&mut self, id: i64, with_cancel: bool) {
+    fn remove(&mut self, id: i64) {
         self.bytes -= self.watches.remove(&id).map_or(0, |watch| size(&watch.request));
-        if with_cancel {
-            self.cancelled.remove(&id);
-        }
+    }
+
+    /// Removes a watch, and forgets a request to cancel it.
+    fn end(&mut self, id: i64) {
+        self.remove(id);
+        self.cancelled.remove(&id);
     }
 }
 
@@ -176,7 +179,7 @@ impl Session for Watches {
         }
         let has_ended = self.watches.get(&id).is_some_and(|watch| watch.has_ended);
         if response.canceled {
-            self.remove(id, true);
+            self.end(id);
             return Ok(if has_ended && response.compact_revision > 0 { Action::Skip } else { Action::Forward });
         }
         if id == ALL && !has_events {
@@ -197,7 +200,7 @@ impl Session for Watches {
             return Err(Status::new(Code::Unavailable, "the member failed within a large revision; watch again"));
         }
         for id in Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.has_ended).map(|(id, _)| *id)) {
-            self.remove(id, true);
+            self.end(id);
         }
         self.unconfirmed.retain(|creation| matches!(creation, Creation::New(_)));
         let (old, new): (Vec<i64>, Vec<i64>) = self.cancelled.iter().partition(|id| self.watches.contains_key(id));

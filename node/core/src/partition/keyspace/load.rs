@@ -9,6 +9,7 @@
 //!
 //! - Only a load that matches the tally of its backup becomes active.
 //! - Rows of an earlier step have no effect, and every command can be repeated.
+//! - An import does not cancel a restore.
 //! - The ids of a name only rise. That is why a `Create` cancels the load.
 //! - The partition's versions rise to the new revision, because recoveries and later restores start above the versions.
 
@@ -46,6 +47,11 @@ impl Partition {
     ) -> Result<Loaded, Stop> {
         let id = match *load {
             Load::Begin { restore, mode: LoadMode::Store, .. } if !self.restore.is_loading(restore) => {
+                return Ok(Loaded::Gone);
+            }
+            Load::Begin { mode: LoadMode::Import { .. }, .. }
+                if self.keyspaces.load_of(name).is_some_and(|(_, it)| !matches!(it.mode, LoadMode::Import { .. })) =>
+            {
                 return Ok(Loaded::Gone);
             }
             Load::Begin { restore, mode, settings } => self.begin_load(version, name, (restore, mode), settings)?,

@@ -190,3 +190,11 @@ fn an_interrupted_import_is_readable_for_a_day() {
     store.pass(2 * 3_600_000);
     assert_eq!(store.finish("a", id, &rows), Ok(Loaded::Gone));
 }
+
+#[test]
+fn an_import_does_not_cancel_a_restore() {
+    let (mut store, rows) = (Store::with(&["a"]), [row(1, 1, 0)]);
+    let id = store.begin_with("a", LoadMode::Replace, &rows);
+    assert_eq!(store.load("a", begin(RESTORE, LoadMode::Import { replaces: true })), Ok(Loaded::Gone));
+    assert_eq!(store.finish("a", id, &rows), Ok(Loaded::Serving));
+}

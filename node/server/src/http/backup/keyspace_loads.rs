@@ -50,7 +50,14 @@ pub(super) async fn handle<R: Router>(
             return Ok(empty(StatusCode::NO_CONTENT));
         }
     };
-    Ok(respond(&state(&name, submit(edge, &name, load, deadline(edge, query)?).await?)?))
+    let begins_import = matches!(load, Load::Begin { mode: LoadMode::Import { .. }, .. });
+    let response = submit(edge, &name, load, deadline(edge, query)?).await?;
+    if begins_import && response.result == Ok(Output::Load(Loaded::Gone)) {
+        let detail =
+            format!("a restore of the keyspace `{name}` is running, or was interrupted in the last ten minutes");
+        return Err(Problem::new(Kind::RestoreConflict, detail + "; nothing was changed"));
+    }
+    Ok(respond(&state(&name, response)?))
 }
 
 /// Writes keys and leases into a load.
@@ -67,8 +74,10 @@ pub(super) async fn write_rows<R: Router>(
         _ => Err(Problem::new(Kind::MalformedRequest, "a record is not a valid key or lease; nothing was changed")),
     };
     let rows = records.iter().map(row).collect::<Result<_, _>>()?;
-    state(&name, submit(edge, &name, Load::Rows { id, step, rows }, deadline).await?)?;
-    Ok(empty(StatusCode::OK))
+    match state(&name, submit(edge, &name, Load::Rows { id, step, rows }, deadline).await?)?.revision {
+        Some(_) => Err(conflict(&name, "another command has finished its restore or import")),
+        None => Ok(empty(StatusCode::OK)),
+    }
 }
 
 /// Returns a page of the keys and leases that a load has.
