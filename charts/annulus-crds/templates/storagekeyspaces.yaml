@@ -225,6 +225,10 @@ spec:
                 description: Progress of spec.restore.
                 nullable: true
                 properties:
+                  acceptedAt:
+                    description: Time at which the operator accepted this spec.restore. A replacement fails unless it is running 10 minutes later.
+                    nullable: true
+                    type: string
                   message:
                     default: ''
                     description: Explanation of the phase, and what to do.

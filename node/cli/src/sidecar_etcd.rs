@@ -27,5 +27,5 @@ pub(crate) fn bind(
     let tls = uses_tls.then(|| Connector::for_http2(options)).transpose();
     let tls = tls.map_err(|error| Failure::Usage(error.to_string()))?;
     Sidecar::bind(Config { listen, keyspace, endpoints, tls, token_file, memory })
-        .map_err(|error| Failure::system(format!("cannot listen on {listen}"), &error))
+        .map_err(|error| Failure::system(format!("cannot listen on {listen} (--etcd-listen)"), &error))
 }

@@ -17,6 +17,7 @@ mod load;
 mod mirror;
 mod progress;
 mod source;
+mod switch;
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -28,18 +29,18 @@ use annulus_command::output::{self, Format};
 use indicatif::BinaryBytes;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 
 use load::Load;
 pub use load::Target;
 use mirror::Mirror;
 use progress::Progress;
 use source::Source;
+use switch::SWITCH;
 
 /// Exit code after Ctrl-C.
 const INTERRUPTED: u8 = 130;
-/// The word with which the user ends `--follow`.
-const SWITCH: &str = "switch";
+const CONTINUES: &str = "The store keeps the copied keys for a day, and the same command continues the import.";
 /// Time without a put after which the clients of the source count as stopped.
 const QUIET: Duration = Duration::from_secs(2);
 const MAX_COMPARISONS: usize = 3;
@@ -47,8 +48,13 @@ const MAX_COMPARISONS: usize = 3;
 /// Runs the command.
 pub async fn run(arguments: &Import, format: Format, target: &impl Target) -> Result<(), Failure> {
     if arguments.cancel {
-        load::cancel(target, &arguments.name).await?;
-        return Ok(writeln!(io::stdout(), "{} has no unfinished import", arguments.name)?);
+        let name = &arguments.name;
+        let text = match (format, load::cancel(target, name).await?) {
+            (Format::Json, cancelled) => json!({"name": name.as_str(), "cancelled": cancelled}).to_string(),
+            (Format::Text, true) => format!("removed the unfinished import of `{name}`"),
+            (Format::Text, false) => format!("`{name}` has no unfinished import"),
+        };
+        return Ok(writeln!(io::stdout(), "{text}")?);
     }
     let handler = |kind| signal(kind).map_err(|error| Failure::system("signal handlers can't be installed", &error));
     let (mut interrupt, mut terminate) = (handler(SignalKind::interrupt())?, handler(SignalKind::terminate())?);
@@ -56,7 +62,7 @@ pub async fn run(arguments: &Import, format: Format, target: &impl Target) -> Re
     let switched = async {
         tokio::select! {
             _ = user_signal.recv() => {}
-            Ok(()) = typed(SWITCH) => {}
+            Ok(()) = switch::typed() => {}
         }
     };
     tokio::select! {
@@ -64,9 +70,7 @@ pub async fn run(arguments: &Import, format: Format, target: &impl Target) -> Re
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
-    eprintln!(
-        "annulus: interrupted. The store keeps the copied keys for a day, and the same command continues the import."
-    );
+    eprintln!("annulus: interrupted. {CONTINUES}");
     Err(Failure::Code(INTERRUPTED))
 }
 
@@ -76,11 +80,57 @@ async fn import(
     target: &impl Target,
     switched: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
-    let (source, progress) = (Source::new(arguments)?, Progress::new());
+    let (began, progress) = (Instant::now(), Progress::new());
     // First, so that a wrong address or password changes nothing in the store.
-    source.revision().await?;
+    let source = Source::connect(arguments, &progress).await?;
+    if arguments.replace && source.is_empty().await? {
+        let reason = "the source has no keys, so --replace would only delete those of the keyspace. Check --from.";
+        return Err(Failure::Refused(format!("{reason} Nothing was changed.")));
+    }
     let load = Load::begin(target, arguments, &progress).await?;
-    let mut mirror = Mirror::start(&source, load, &progress).await?;
+    let copying = async { copy(Mirror::start(&source, load, &progress).await?, arguments, &progress, switched).await };
+    let (copied, revision) = copying.await.map_err(|failure| match failure {
+        Failure::Unavailable(message) => Failure::Unavailable(format!("{message}\n  {CONTINUES}")),
+        failure => failure,
+    })?;
+    // A short import could end between two writes of a forgotten client.
+    sleep_until(began + QUIET).await;
+    let latest = source.revision_once().await;
+    drop(source);
+    drop(progress);
+    if latest.is_some_and(|latest| latest > copied.revision) || (copied.has_seen_put && !arguments.follow) {
+        eprintln!(
+            "annulus: warning: the source is still changing, and the keyspace lacks its changes after revision {}. If a client \
+             makes them, stop it, and repeat the import with --replace",
+            copied.revision
+        );
+    }
+    let (name, mirror::Copied { keys, leases, bytes, revision: source_revision, .. }) =
+        (arguments.name.as_str(), copied);
+    let text = match format {
+        Format::Json => json!({
+            "name": name, "keys": keys, "leases": leases, "bytes": bytes, "revision": revision,
+            "source_revision": source_revision, "latest_source_revision": latest,
+        })
+        .to_string(),
+        Format::Text => format!(
+            "imported `{name}`: {}, {leases} {}, {}\nthe keyspace equals the source at revision {source_revision}, and continues at \
+             revision {revision}",
+            output::keys(keys),
+            if leases == 1 { "lease" } else { "leases" },
+            BinaryBytes(bytes)
+        ),
+    };
+    Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+/// Copies, follows and compares. Also returns the first revision of the keyspace.
+async fn copy(
+    mut mirror: Mirror<'_, impl Target>,
+    arguments: &Import,
+    progress: &Progress,
+    switched: impl Future<Output = ()>,
+) -> Result<(mirror::Copied, u64), Failure> {
     let mut differences = mirror.pass("copying").await?;
     if arguments.follow {
         progress.notice(&format!(
@@ -102,42 +152,5 @@ async fn import(
         differences = mirror.pass("comparing").await?;
         failed_comparisons += usize::from(differences > 0);
     }
-    let (copied, revision) = mirror.finish().await?;
-    let latest = source.revision_once().await;
-    drop(progress);
-    if let Some(latest) = latest.filter(|latest| *latest > copied.revision) {
-        eprintln!(
-            "annulus: warning: the source is now at revision {latest}, and the keyspace lacks its changes after {}. If a client has \
-             made them, stop it, and repeat the import with --replace",
-            copied.revision
-        );
-    }
-    let (name, mirror::Copied { keys, leases, bytes, revision: source_revision }) = (arguments.name.as_str(), copied);
-    let text = match format {
-        Format::Json => json!({
-            "name": name, "keys": keys, "leases": leases, "bytes": bytes, "revision": revision,
-            "source_revision": source_revision, "latest_source_revision": latest,
-        })
-        .to_string(),
-        Format::Text => format!(
-            "imported `{name}`: {}, {leases} {}, {}\nthe keyspace equals the source at revision {source_revision}, and continues at \
-             revision {revision}",
-            output::keys(keys),
-            if leases == 1 { "lease" } else { "leases" },
-            BinaryBytes(bytes)
-        ),
-    };
-    Ok(writeln!(io::stdout(), "{text}")?)
-}
-
-/// Waits until standard input has a line with this word. Fails at the end of the input.
-async fn typed(word: &'static str) -> Result<(), oneshot::error::RecvError> {
-    let (sender, receiver) = oneshot::channel();
-    // A thread of the runtime would delay the exit until the next line.
-    std::thread::spawn(move || {
-        if io::stdin().lines().map_while(Result::ok).any(|line| line.trim() == word) {
-            let _ = sender.send(());
-        }
-    });
-    receiver.await
+    mirror.finish().await
 }

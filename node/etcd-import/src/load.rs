@@ -23,8 +23,8 @@ const STEPS_PER_RUN: u64 = 1 << 32;
 const MAX_BATCH_ROWS: usize = 2048;
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval of requests that keep an idle load.
-const KEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval at which a load is checked. This also keeps an idle one.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The requests of a load. Each can be repeated.
 pub trait Target: Store {
@@ -52,50 +52,53 @@ pub trait Target: Store {
 
 pub(crate) struct Load<'a, T> {
     target: &'a T,
+    arguments: &'a Import,
+    progress: &'a Progress,
     origin: Origin,
-    quota_bytes: u64,
+    settings: Settings,
     step: u64,
     /// Includes the unsent rows.
     pub(crate) ledger: Ledger,
     unsent: Vec<Record>,
     unsent_bytes: usize,
-    sent_at: Instant,
+    checked_at: Instant,
 }
 
-/// Removes an unfinished import.
-pub(crate) async fn cancel(target: &impl Target, name: &Name) -> Result<(), Failure> {
-    let (id, _) = target.begin(name, RESTORE_ID, LoadMode::ImportReplace, Settings::default()).await?;
-    target.cancel(&Origin { name: name.clone(), id }).await
+/// Removes an unfinished import. Returns whether there was one.
+pub(crate) async fn cancel(target: &impl Target, name: &Name) -> Result<bool, Failure> {
+    let (id, step) = target.begin(name, RESTORE_ID, LoadMode::ImportReplace, Settings::default()).await?;
+    target.cancel(&Origin { name: name.clone(), id }).await.map(|()| step > 0)
 }
 
 impl<'a, T: Target> Load<'a, T> {
-    /// Starts the load, or reads the rows of an interrupted one.
-    pub(crate) async fn begin(target: &'a T, arguments: &Import, progress: &Progress) -> Result<Self, Failure> {
-        let (name, settings) = (arguments.name.clone(), settings(target, arguments).await?);
-        let mode = if arguments.replace { LoadMode::ImportReplace } else { LoadMode::Import };
-        let (id, step) = target.begin(&name, RESTORE_ID, mode, settings).await?;
+    /// Starts the load, or reads the rows of an unfinished one.
+    pub(crate) async fn begin(target: &'a T, arguments: &'a Import, progress: &'a Progress) -> Result<Self, Failure> {
+        let (name, settings) = (arguments.name.clone(), settings(target, arguments, None).await?);
+        let (id, step) = target.begin(&name, RESTORE_ID, mode(arguments), settings).await?;
         let mut load = Self {
             target,
+            arguments,
+            progress,
             origin: Origin { name, id },
-            quota_bytes: settings.quota_bytes,
+            settings,
             step: step.saturating_add(STEPS_PER_RUN),
             ledger: Ledger::default(),
             unsent: Vec::new(),
             unsent_bytes: 0,
-            sent_at: Instant::now(),
+            checked_at: Instant::now(),
         };
         load.send().await?;
         let mut next = Some(String::new()).filter(|_| step > 0);
         while let Some(from) = next {
             let records;
-            (records, next) = retry(async || target.read(&load.origin, &from).await).await?;
+            (records, next) = retry(progress, async || target.read(&load.origin, &from).await).await?;
             for record in &records {
                 let Ok((_, Entry::Row(row))) = Entry::decode(record) else {
                     return Err(Failure::Refused("the store has returned an invalid row; use --cancel".to_owned()));
                 };
                 load.ledger.apply(&row);
             }
-            progress.show("reading the interrupted import", &output::keys(load.ledger.keys()));
+            progress.show("reading the unfinished import", &output::keys(load.ledger.keys()));
         }
         if load.ledger.keys() > 0 {
             progress.notice(&format!("continuing an import that has {}", output::keys(load.ledger.keys())));
@@ -110,11 +113,15 @@ impl<'a, T: Target> Load<'a, T> {
         if !self.ledger.apply(&row) {
             return Ok(false);
         }
-        if self.ledger.bytes() > self.quota_bytes.max(before) {
+        let is_too_large = |load: &Self| load.ledger.bytes() > load.settings.quota_bytes.max(before);
+        if is_too_large(self) {
+            self.check().await?;
+        }
+        if is_too_large(self) {
             return Err(Failure::Refused(format!(
                 "the source exceeds the quota of {}, and the keyspace was not changed. Raise the quota of the keyspace, or pass \
                  --quota. The same command then continues the import",
-                write_size(self.quota_bytes)
+                write_size(self.settings.quota_bytes)
             )));
         }
         let record = Entry::Row(row).encode(&self.origin);
@@ -128,39 +135,63 @@ impl<'a, T: Target> Load<'a, T> {
 
     /// Sends the unsent rows.
     pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
-        if self.unsent.is_empty() && self.sent_at.elapsed() < KEEP_INTERVAL { Ok(()) } else { self.send().await }
+        if self.checked_at.elapsed() >= CHECK_INTERVAL {
+            self.check().await
+        } else if self.unsent.is_empty() {
+            Ok(())
+        } else {
+            self.send().await
+        }
+    }
+
+    /// Sends the unsent rows, and adopts the current settings of the keyspace. Fails if this run can no longer finish.
+    async fn check(&mut self) -> Result<(), Failure> {
+        self.send().await?;
+        let Self { target, arguments, progress, .. } = *self;
+        self.settings = retry(progress, async || settings(target, arguments, Some(self.settings)).await).await?;
+        let begin = async || target.begin(&arguments.name, RESTORE_ID, mode(arguments), self.settings).await;
+        if retry(progress, begin).await? != (self.origin.id, self.step) {
+            return Err(Failure::Refused("another command has continued or cancelled this import".to_owned()));
+        }
+        self.checked_at = Instant::now();
+        Ok(())
     }
 
     /// Each batch has its own step, so a delayed copy of it can't overwrite later rows.
     async fn send(&mut self) -> Result<(), Failure> {
         self.step += 1;
-        retry(async || self.target.write(&self.origin, self.step, &self.unsent).await).await?;
-        (self.unsent, self.unsent_bytes, self.sent_at) = (Vec::new(), 0, Instant::now());
+        retry(self.progress, async || self.target.write(&self.origin, self.step, &self.unsent).await).await?;
+        (self.unsent, self.unsent_bytes) = (Vec::new(), 0);
         Ok(())
     }
 
     /// Returns the first revision of the keyspace.
     pub(crate) async fn finish(&mut self, source_revision: u64) -> Result<u64, Failure> {
-        // It fails if another run has finished the load. A repeated finish would succeed.
-        self.send().await?;
-        retry(async || self.target.finish(&self.origin, self.ledger.tally(), source_revision).await).await
+        // The finish itself also succeeds if another run has finished the load.
+        self.check().await?;
+        retry(self.progress, async || self.target.finish(&self.origin, self.ledger.tally(), source_revision).await)
+            .await
     }
 }
 
-/// Returns the settings of the imported keyspace, and checks that it may be replaced.
-async fn settings(target: &impl Target, arguments: &Import) -> Result<Settings, Failure> {
+fn mode(arguments: &Import) -> LoadMode {
+    if arguments.replace { LoadMode::ImportReplace } else { LoadMode::Import }
+}
+
+/// Returns the settings of the imported keyspace, and checks that it may be replaced. `known` are those of the running import.
+async fn settings(target: &impl Target, arguments: &Import, known: Option<Settings>) -> Result<Settings, Failure> {
     let (list, name) = (target.list().await?, &arguments.name);
     let settings = match list.keyspaces.iter().find(|keyspace| keyspace.name == name.as_str()) {
         Some(found) if found.bytes > 0 && !arguments.replace => {
             return Err(Failure::Refused(format!(
                 "the keyspace `{name}` is not empty: it has {}, and leases: {}. With --replace, the import deletes them when it \
-                 is complete. Nothing was changed.",
+                 is complete. The keyspace was not changed.",
                 output::keys(found.keys),
                 found.leases
             )));
         }
         Some(found) => Settings { quota_bytes: found.quota_bytes, history_ms: found.history_ms },
-        None if list.unavailable.is_empty() => Settings::default(),
+        None if list.unavailable.is_empty() || known.is_some() => known.unwrap_or_default(),
         None => {
             let reason = "some partitions do not respond, so the keyspace may exist. Nothing was changed.";
             return Err(Failure::Unavailable(reason.to_owned()).see(troubleshooting::NO_LEADER));
@@ -184,12 +215,13 @@ fn check_size(row: &Row) -> Result<(), Failure> {
     }
 }
 
-async fn retry<R>(request: impl AsyncFn() -> Result<R, Failure>) -> Result<R, Failure> {
+async fn retry<R>(progress: &Progress, request: impl AsyncFn() -> Result<R, Failure>) -> Result<R, Failure> {
     let until = Instant::now() + RETRY_FOR;
     loop {
         match request().await {
-            Err(Failure::Unavailable(_) | Failure::OutcomeUnknown(_)) if Instant::now() < until => {
-                sleep(RETRY_INTERVAL).await
+            Err(Failure::Unavailable(cause) | Failure::OutcomeUnknown(cause)) if Instant::now() < until => {
+                progress.show("retrying, because the store does not respond", cause.lines().next().unwrap_or_default());
+                sleep(RETRY_INTERVAL).await;
             }
             result => return result,
         }

@@ -39,7 +39,7 @@ const CONCURRENT_LEASES: usize = 16;
 const ENDED_TTL_S: u64 = 2;
 
 pub(crate) struct Mirror<'a, T> {
-    source: &'a Source,
+    source: &'a Source<'a>,
     load: Load<'a, T>,
     progress: &'a Progress,
     watch: Watch,
@@ -48,6 +48,7 @@ pub(crate) struct Mirror<'a, T> {
     cursor: Option<Bytes>,
     page_keys: i64,
     last_put_at: Instant,
+    has_seen_put: bool,
     /// The start of the last pass, if it has found no difference.
     compared_at: Option<Instant>,
 }
@@ -59,10 +60,16 @@ pub(crate) struct Copied {
     pub(crate) bytes: u64,
     /// The revision of the source.
     pub(crate) revision: i64,
+    /// Whether a client has put a key into the source during the import.
+    pub(crate) has_seen_put: bool,
 }
 
 impl<'a, T: Target> Mirror<'a, T> {
-    pub(crate) async fn start(source: &'a Source, load: Load<'a, T>, progress: &'a Progress) -> Result<Self, Failure> {
+    pub(crate) async fn start(
+        source: &'a Source<'a>,
+        load: Load<'a, T>,
+        progress: &'a Progress,
+    ) -> Result<Self, Failure> {
         let revision = source.revision().await?;
         let (watch, cursor, last_put_at) = (source.watch(revision + 1).await?, Some(ALL), Instant::now());
         Ok(Self {
@@ -74,6 +81,7 @@ impl<'a, T: Target> Mirror<'a, T> {
             cursor,
             page_keys: FIRST_PAGE_KEYS,
             last_put_at,
+            has_seen_put: false,
             compared_at: None,
         })
     }
@@ -144,7 +152,9 @@ impl<'a, T: Target> Mirror<'a, T> {
             self.revision = last.filter(|_| !is_within_revision).unwrap_or(self.revision);
             for event in response.events {
                 let item = event.kv.unwrap_or_default();
-                self.last_put_at = if event.kind == DELETE { self.last_put_at } else { Instant::now() };
+                if event.kind != DELETE {
+                    (self.last_put_at, self.has_seen_put) = (Instant::now(), true);
+                }
                 let row = if event.kind == DELETE { Row::Key { key: item.key, state: None } } else { row_of(item) };
                 self.load.apply(row).await?;
             }
@@ -218,6 +228,7 @@ impl<'a, T: Target> Mirror<'a, T> {
                 leases: ledger.leases().len(),
                 bytes: ledger.bytes(),
                 revision: self.revision,
+                has_seen_put: self.has_seen_put,
             },
             revision,
         ))

@@ -14,9 +14,12 @@ use annulus_etcd_client::{Call, Channel, Failure as CallFailure, Link, Pings, Re
 use annulus_http::Quota;
 use annulus_tls::{Connector, Options, Pem};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::progress::Progress;
 
 /// etcd closes a connection that sends pings more often than every five seconds.
 const PINGS: Pings = Pings { interval: Duration::from_secs(10), timeout: Duration::from_secs(5), while_idle: false };
@@ -28,7 +31,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// With this as its start and its end, a range has all keys.
 pub(crate) const ALL: Bytes = Bytes::from_static(&[0]);
 
-pub(crate) struct Source {
+pub(crate) struct Source<'a> {
+    progress: &'a Progress,
     channel: Channel,
     endpoints: usize,
     login: Option<AuthenticateRequest>,
@@ -45,10 +49,27 @@ pub(crate) struct Watch {
     _requests: mpsc::Sender<Bytes>,
 }
 
-impl Source {
-    pub(crate) fn new(arguments: &Import) -> Result<Self, Failure> {
-        let parse = |text: &String| parse_endpoint(text).map_err(|reason| Failure::Usage(format!("--from: {reason}")));
-        let (endpoints, is_https): (Vec<_>, Vec<_>) = arguments.from.iter().map(parse).collect::<Result<_, _>>()?;
+impl<'a> Source<'a> {
+    /// Checks that the source responds, and that its endpoints belong to one etcd.
+    pub(crate) async fn connect(arguments: &Import, progress: &'a Progress) -> Result<Self, Failure> {
+        let source = Self::new(arguments, &arguments.from, progress)?;
+        source.revision().await?;
+        let cluster_id = async |endpoint| {
+            let member = Self::new(arguments, std::slice::from_ref(endpoint), progress).ok()?;
+            member.revision_once().await.and(member.cluster_id.get())
+        };
+        let ids = join_all(arguments.from.iter().map(cluster_id)).await;
+        if ids.into_iter().flatten().any(|id| Some(id) != source.cluster_id.get()) {
+            return Err(Failure::Usage("--from: the endpoints belong to different clusters".to_owned()));
+        }
+        Ok(source)
+    }
+
+    fn new(arguments: &Import, endpoints: &[String], progress: &'a Progress) -> Result<Self, Failure> {
+        let parse = |(number, text): (usize, &String)| {
+            parse_endpoint(text).map_err(|reason| Failure::Usage(format!("endpoint {number} of --from: {reason}")))
+        };
+        let (endpoints, is_https): (Vec<_>, Vec<_>) = (1..).zip(endpoints).map(parse).collect::<Result<_, _>>()?;
         let file = |path: &Option<_>| path.clone().map(Pem::File);
         let identity = file(&arguments.from_cert).zip(file(&arguments.from_cert_key));
         let options =
@@ -66,6 +87,7 @@ impl Source {
             Ok::<_, Failure>(AuthenticateRequest { name, password })
         });
         Ok(Self {
+            progress,
             endpoints: endpoints.len(),
             channel: Channel::new(endpoints, tls, PINGS),
             login: login.transpose()?,
@@ -80,6 +102,10 @@ impl Source {
         let request = RangeRequest { key: ALL, count_only: true, ..RangeRequest::default() };
         let response: RangeResponse = self.call(Method::Range, &request).await.map_err(explain)?;
         self.check(response.header.as_ref()).map_err(explain)
+    }
+
+    pub(crate) async fn is_empty(&self) -> Result<bool, Failure> {
+        Ok(self.page(&ALL, 1, 0).await.map_err(explain)?.kvs.is_empty())
     }
 
     /// Returns the current revision, if the source responds soon. It may have been stopped.
@@ -197,6 +223,7 @@ impl Source {
             if Instant::now() > until || (self.cluster_id.get().is_none() && failures >= self.endpoints) {
                 return Err(failure);
             }
+            self.progress.show("retrying, because the source does not respond", &failure.to_string());
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -249,7 +276,8 @@ pub(crate) fn explain(failure: CallFailure) -> Failure {
             Failure::Refused(text("Check the source and its credentials."))
         }
         _ => Failure::Unavailable(text(
-            "Check --from. A source with TLS needs https:// and --from-ca, and can need --from-cert and --from-cert-key.",
+            "Check that it runs at --from. With TLS, it needs https:// and --from-ca, and can need --from-server-name, or \
+             --from-cert and --from-cert-key.",
         )),
     }
 }

@@ -163,6 +163,7 @@ func TestImportKeepsRevisionsAndLeasesAndReplacesNothingWithoutConsent(t *testin
 	m.expect(0, "continuing an import that has", from, "--replace")
 	m.expectEqualSides()
 	m.expect(1, "exceeds the quota", from, "--replace", "--quota=1MiB")
+	m.expect(0, "removed the unfinished import", "--cancel")
 	m.expect(0, "no unfinished import", "--cancel")
 	m.expectEqualSides()
 }
@@ -201,11 +202,39 @@ func TestImportFailsIfAnotherOneHasFinished(t *testing.T) {
 	first, input, await := m.follow()
 	await("following")
 	m.expect(0, "equals the source", "--from", m.etcd.Addresses()[0])
-	must(io.WriteString(input, "switch\n"))
-	await("another command has finished")
+	_, _ = io.WriteString(input, "switch\n")
+	await("another command has ")
 	if first.Wait() == nil {
 		t.Fatal("the first import has succeeded")
 	}
+}
+
+func TestImportNoticesMistakesOfItsUser(t *testing.T) {
+	m := newMove(t)
+	from := "--from=" + m.etcd.Addresses()[0]
+	m.expect(1, "the source has no keys", from, "--replace")
+	m.expect(2, "different clusters", from+","+m.store.Addresses()[0])
+	m.fill(100)
+	replaced, _, await := m.follow()
+	await("following")
+	second, input, awaitSecond := m.follow()
+	await("another command has continued")
+	_ = replaced.Wait()
+
+	keyspaces := func(arguments ...string) string {
+		arguments = append(append([]string{"keyspaces"}, arguments...), "--endpoint", m.store.Addresses()[0])
+		return string(must(exec.CommandContext(t.Context(), os.Getenv("ANNULUS_BIN"), arguments...).Output()))
+	}
+	must(m.target.Get(m.Context(), "creates the keyspace"))
+	keyspaces("change", "default", "--quota=77MiB")
+	must(io.WriteString(input, "switch\n"))
+	awaitSecond("comparing")
+	check(t, second.Wait())
+	if list := keyspaces(); !strings.Contains(list, "77.00 MiB") {
+		t.Fatalf("the import has reverted the quota:\n%s", list)
+	}
+	defer m.churn()()
+	m.expect(0, "the source is still changing", from, "--replace")
 }
 
 // certificate writes a CA, and a certificate for loopback and the user root. It returns the files of the certificate, its key and the CA.

@@ -126,7 +126,9 @@ impl Upstream {
             match &problem {
                 _ if kind == reported => {}
                 Some(Failure::Status(status)) if *status == Status::PERMISSION_DENIED => tracing::warn!(
-                    "no access rule gives this sidecar its keyspace; on Kubernetes, see the status of the StorageKeyspace"
+                    keyspace = self.keyspace.to_str().unwrap_or_default(),
+                    "no access rule gives this keyspace to the sidecar's credentials. On Kubernetes, see the status of the \
+                     StorageKeyspace. Otherwise see docs/keyspaces.md#access"
                 ),
                 Some(cause) => tracing::warn!(%cause, "the keyspace is not available"),
                 None => tracing::info!("the keyspace is available"),

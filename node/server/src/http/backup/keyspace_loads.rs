@@ -167,7 +167,9 @@ fn state(name: &Name, keyspace::Response { header, result }: keyspace::Response)
             "its keys and leases differ from the count or the hash in the backup; run `annulus backup verify`, or \
              choose another point. After an import, another import of this name may be running"
         }
-        Err(Failure::KeyspaceExists) => "it exists; pass `--replace`, or restore it under another name with `--as`",
+        Err(Failure::KeyspaceExists) => {
+            "it exists, and may have data; pass `--replace`, or choose another name (in a restore, with `--as`)"
+        }
         Err(Failure::TooManyKeyspaces) => &format!(
             "its partition has {MAX_PER_PARTITION} keyspaces; use another name, or a store with more partitions"
         ),
