@@ -293,7 +293,8 @@ async fn a_job_does_not_outlive_a_resource_without_its_finalizer() {
     let mut scene = Scene::for_teams().await;
     scene.add_schedule();
     scene.add_keyspace(TEAM, "copy", json!({"restore": {"keyspace": "db"}}));
-    scene.job("keyspace").await;
+    let (job, _) = scene.job("keyspace").await;
+    scene.add_pod(&job, &json!({"phase": "Running"}));
     scene.cluster.patch::<StorageKeyspace>(TEAM, "copy", &json!({"metadata": {"finalizers": null}})).unwrap();
     scene.delete_keyspace("copy").await;
     scene.until("the Job is gone", |scene| scene.jobs("keyspace").is_empty()).await;

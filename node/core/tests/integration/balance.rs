@@ -136,6 +136,15 @@ fn other_keys_cause_no_exchange() {
 }
 
 #[test]
+fn the_full_member_needs_room_for_the_small_replica() {
+    let mut store = Store::with_full_member((0, 120 * MIB));
+    store.sizes.iter_mut().filter(|(_, keyspaces)| *keyspaces == 0).for_each(|(keys, _)| *keys = 40 * MIB);
+    assert_eq!((store.used(0), store.run(100).len()), (960 * MIB, 0));
+    store.disks[0] = 1100 * MIB;
+    assert_ne!(store.run(100).len(), 0);
+}
+
+#[test]
 fn an_exchange_waits_for_all_leaders_and_for_the_level() {
     let mut store = Store::with_full_member((MIB, 196 * MIB));
     store.map.level = BALANCE_LEVEL - 1;
