@@ -410,7 +410,7 @@ fn a_parent_chart_can_disable_each_chart() {
     assert!(of_kind(&installed, "CustomResourceDefinition").next().is_none());
     let set = ["--set", "annulus-operator.enabled=false,annulus-crds.enabled=true"];
     let installed = documents(&template(&parent, &set), "the other one");
-    assert!(of_kind(&installed, "CustomResourceDefinition").next().is_some() && installed.len() == 4);
+    assert!(of_kind(&installed, "CustomResourceDefinition").next().is_some() && installed.len() == 5);
 }
 
 #[test]

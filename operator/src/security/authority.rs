@@ -2,8 +2,8 @@
 //!
 //! # Why a CA signs its successor
 //!
-//! Most clients of etcd read their CA bundle only at their start. With these cross-signed certificates in the members' chain, they can still connect
-//! after a rotation. Members and other clients that have the new bundle ignore the cross-signed certificates, and trust nothing from an old CA.
+//! Most clients of etcd read their CA bundle only at their start. The members' chain has the cross-signed certificates, so those
+//! clients can still connect after a rotation. Members and clients with the new bundle trust nothing from an old CA.
 
 use annulus_crds::{StorageCluster, annotations};
 use annulus_tls::Certificate;
@@ -27,7 +27,8 @@ pub(super) fn secret_name(objects: &Objects<'_>) -> String {
     format!("annulus-ca.{}", objects.reference())
 }
 
-/// Returns the CA and its cross-signed certificates, after creating or replacing it if necessary. A requested replacement waits while `is_rotating`.
+/// Returns the CA and its cross-signed certificates, after creating or replacing it if necessary.
+/// A requested replacement waits while `is_rotating`.
 pub(super) async fn load(
     objects: &Objects<'_>,
     request: &Request,

@@ -18,8 +18,8 @@
 //! Each exchange lowers the sum of `data² / disk size` over all members. So no assignment can return while the sizes stay the
 //! same. The sum uses the sizes of the partitions, because a disk reports the result of a move with a delay.
 //!
-//! Sizes do change, for example with each compaction. So the receiving disk must also stay [`MARGIN`] less full than the
-//! relieved one was, and the same member must need relief for [`PATIENCE`] report intervals.
+//! Sizes do change, for example with each compaction. So the receiving disk must also stay `MARGIN` less full than the
+//! relieved one was, and the same member must need relief for `PATIENCE` report intervals.
 
 use std::collections::BTreeMap;
 
