@@ -11,7 +11,9 @@ async fn keyspaces_are_created_changed_listed_and_deleted() {
     let shell = shell(&store, 0);
     let mut unused = json_of(&shell, "keyspaces")["keyspaces"][0].take();
     unused["history_ms"] = json!(300_000);
-    assert_eq!(json_of(&shell, "keyspaces change default --history 5m"), unused);
+    let mut changed = json_of(&shell, "keyspaces change default --history 5m");
+    assert!(changed.as_object_mut().unwrap().remove("id").is_some_and(|id| id.is_u64()));
+    assert_eq!(changed, unused);
 
     shell.check("keyspaces create shop --quota 64Mi", 0, "shop created");
     for (arguments, code, expected) in [
