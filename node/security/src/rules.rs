@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_access::{Can, FullPolicy, KeyspaceRule, KeyspaceRules, Rights, Rule, Subject};
+use annulus_access::{Can, FullPolicy, KeyspaceRule, KeyspaceRules, Rights, Rule, RuleIndex, Subject};
 use serde_json::{Value, json};
 
 /// Rules by their names.
@@ -45,14 +45,13 @@ pub fn edit(full: &mut FullPolicy, change: impl FnOnce(&mut Rules)) {
 /// Returns the parts of all rules that name a subject.
 pub(crate) fn of_subject(full: &FullPolicy, subject: &str) -> Rules {
     let lacks = |subjects: &[Subject]| subjects.iter().all(|named| named.to_string() != subject);
-    let may_request = |named: &Subject| match &named.service_account {
-        Some(_) => named.to_string() == subject,
-        None => subject.starts_with(&named.to_string()),
+    let may_request = |rule: &KeyspaceRule| {
+        RuleIndex::default().with_keyspaces([rule]).allows_on_request(subject, &rule.keyspace, Can::Read)
     };
     let mut rules = of(full);
     rules.retain(|_, Parts { grants, keyspace }| {
         grants.take_if(|rule| lacks(&rule.subjects));
-        keyspace.take_if(|rule| lacks(&rule.subjects) && !rule.on_request.iter().any(may_request));
+        keyspace.take_if(|rule| lacks(&rule.subjects) && !may_request(rule));
         grants.is_some() || keyspace.is_some()
     });
     rules
