@@ -15,6 +15,7 @@ use annulus_http::Quota;
 use annulus_tls::{Connector, Options, Pem};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -52,24 +53,11 @@ pub(crate) struct Watch {
 impl<'a> Source<'a> {
     /// Checks that the source responds, and that its endpoints belong to one etcd.
     pub(crate) async fn connect(arguments: &Import, progress: &'a Progress) -> Result<Self, Failure> {
-        let source = Self::new(arguments, &arguments.from, progress)?;
-        source.revision().await?;
-        let cluster_id = async |endpoint| {
-            let member = Self::new(arguments, std::slice::from_ref(endpoint), progress).ok()?;
-            member.revision_once().await.and(member.cluster_id.get())
-        };
-        let ids = join_all(arguments.from.iter().map(cluster_id)).await;
-        if ids.into_iter().flatten().any(|id| Some(id) != source.cluster_id.get()) {
-            return Err(Failure::Usage("--from: the endpoints belong to different clusters".to_owned()));
-        }
-        Ok(source)
-    }
-
-    fn new(arguments: &Import, endpoints: &[String], progress: &'a Progress) -> Result<Self, Failure> {
         let parse = |(number, text): (usize, &String)| {
             parse_endpoint(text).map_err(|reason| Failure::Usage(format!("endpoint {number} of --from: {reason}")))
         };
-        let (endpoints, is_https): (Vec<_>, Vec<_>) = (1..).zip(endpoints).map(parse).collect::<Result<_, _>>()?;
+        let (endpoints, is_https): (Vec<_>, Vec<_>) =
+            (1..).zip(&arguments.from).map(parse).collect::<Result<_, _>>()?;
         let file = |path: &Option<_>| path.clone().map(Pem::File);
         let identity = file(&arguments.from_cert).zip(file(&arguments.from_cert_key));
         let options =
@@ -86,15 +74,35 @@ impl<'a> Source<'a> {
             let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
             Ok::<_, Failure>(AuthenticateRequest { name, password })
         });
-        Ok(Self {
+        let login = login.transpose()?;
+        let source_at = |endpoints: &[Authority]| Self::new(endpoints.to_vec(), tls.clone(), login.clone(), progress);
+        let source = source_at(&endpoints);
+        source.revision().await?;
+        if endpoints.len() > 1 {
+            let cluster_id = async |member: Self| member.revision_once().await.and(member.cluster_id.get());
+            let ids = join_all(endpoints.chunks(1).map(source_at).map(cluster_id)).await;
+            if ids.into_iter().flatten().any(|id| Some(id) != source.cluster_id.get()) {
+                return Err(Failure::Usage("--from: the endpoints belong to different clusters".to_owned()));
+            }
+        }
+        Ok(source)
+    }
+
+    fn new(
+        endpoints: Vec<Authority>,
+        tls: Option<Connector>,
+        login: Option<AuthenticateRequest>,
+        progress: &'a Progress,
+    ) -> Self {
+        Self {
             progress,
             endpoints: endpoints.len(),
             channel: Channel::new(endpoints, tls, PINGS),
-            login: login.transpose()?,
+            login,
             token: RefCell::default(),
             cluster_id: Cell::default(),
             memory: Quota::new(usize::MAX / 2, Default::default()),
-        })
+        }
     }
 
     /// Returns the current revision.
