@@ -109,8 +109,9 @@ pub(super) fn advance(
         }
         None if is_late => {
             let message = format!(
-                "the restore could not start within 10 minutes, and the keyspace is unchanged. Change or remove spec.restore. \
+                "the restore could not start within {} minutes, and the keyspace is unchanged. Change or remove spec.restore. \
                  Last state: {}",
+                START_WITHIN_S / 60,
                 status.message
             );
             (with(status, phases::FAILED, Cause::new("NotStarted", message)), None)

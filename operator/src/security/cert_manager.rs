@@ -68,10 +68,15 @@ pub(super) fn client_role(uid: &str) -> String {
 
 /// Deletes the Certificate of a deleted StorageKeyspace, with its Secret. After a failure, both stay until the store is deleted.
 pub(super) async fn delete_client(objects: &Objects<'_>, uid: &str) {
-    let name = format!("{}-tls-{}", objects.name, client_role(uid));
+    let name = name(objects, &client_role(uid));
     if let Err(error) = objects.delete::<Certificate>(objects.namespace, &name).await {
         tracing::warn!(name, error = chain(&error), "the Certificate of a deleted keyspace can't be deleted");
     }
+}
+
+/// Returns the name of a Certificate and of its Secret.
+fn name(objects: &Objects<'_>, role: &str) -> String {
+    format!("{}-tls-{role}", objects.name)
 }
 
 fn spec(issuer: &IssuerRef, request: &Request, names: &[String], usages: &[&str]) -> Value {
@@ -87,7 +92,7 @@ fn spec(issuer: &IssuerRef, request: &Request, names: &[String], usages: &[&str]
 }
 
 async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Result<Issued, Blocker> {
-    let (namespace, name) = (objects.namespace, format!("{}-tls-{role}", objects.name));
+    let (namespace, name) = (objects.namespace, name(objects, role));
     let mut metadata = objects.metadata(namespace, &name);
     // Read first, because cert-manager would overwrite a foreign Secret.
     let secret = objects.read::<Secret>(namespace, &name).await?;
