@@ -100,8 +100,8 @@ async fn import(
     drop(progress);
     if latest.is_some_and(|latest| latest > copied.revision) || (copied.has_seen_put && !arguments.follow) {
         eprintln!(
-            "annulus: warning: the source is still changing, and the keyspace lacks its changes after revision {}. If a client \
-             makes them, stop it, and repeat the import with --replace",
+            "annulus: warning: the source is still changing, and the keyspace lacks its changes after revision {}. Stop its \
+             clients, and repeat the import with --replace",
             copied.revision
         );
     }

@@ -23,7 +23,7 @@ const STEPS_PER_RUN: u64 = 1 << 32;
 const MAX_BATCH_ROWS: usize = 2048;
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which a load is checked. This also keeps an idle one.
+/// Interval at which a load is checked. A check also keeps the store from removing an idle load.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The requests of a load. Each can be repeated.
@@ -167,7 +167,7 @@ impl<'a, T: Target> Load<'a, T> {
 
     /// Returns the first revision of the keyspace.
     pub(crate) async fn finish(&mut self, source_revision: u64) -> Result<u64, Failure> {
-        // The finish itself also succeeds if another run has finished the load.
+        // Check first, because the next request also succeeds if another run has finished the load.
         self.check().await?;
         retry(self.progress, async || self.target.finish(&self.origin, self.ledger.tally(), source_revision).await)
             .await

@@ -115,8 +115,8 @@ fn explain(excess: &str, others: &[(&str, u64)], current: Option<u64>) -> String
         format!(" Its other keyspaces, also of deleted resources: {}.", names.join(", "))
     };
     format!(
-        "{}{excess}.{others} Lower a quota and the size, delete a keyspace with deletionPolicy: Delete, or have the store's owner change \
-         spec.access.keyspaces",
+        "{}{excess}.{others} A keyspace counts with its quota, or with its size if that is larger. Make one smaller, delete one with \
+         deletionPolicy: Delete, or ask the store's owner to change spec.access.keyspaces",
         kept.unwrap_or_default()
     )
 }

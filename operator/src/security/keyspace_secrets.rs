@@ -39,7 +39,7 @@ struct Checked {
     /// Digest of the [`Inputs`].
     inputs: String,
     result: Result<Written, Blocker>,
-    /// Start of the time in which the Secret should have had a certificate from the current CA, but had none.
+    /// Time since which the Secret lacks a certificate from the current CA, although it needs one.
     behind_since_s: Option<i64>,
 }
 
@@ -110,7 +110,7 @@ impl KeyspaceSecrets {
         let checked = self.0.get(uid)?;
         Some(match &checked.result {
             Ok(_) if checked.is_overdue() => Err(Reason::CertificatePending.because(format!(
-                "cert-manager has not renewed the Certificate that ends with {}, and the members may reject the old one",
+                "cert-manager has not renewed the Certificate whose name ends with {}, and the members may reject the old one",
                 cert_manager::client_role(uid)
             ))),
             result => result.clone().map(|written| written.expires_s),

@@ -16,7 +16,7 @@ use crate::wait::{ensure, until};
 /// Target time for creating a store with three members. The test asserts [`CREATE_BOUND`], to allow for slow machines.
 const CREATE_TARGET: Duration = Duration::from_secs(15);
 const CREATE_BOUND: Duration = Duration::from_secs(60);
-/// With `maxMoveRate`, this makes a scale-down last about ten seconds, so that a busy machine can still interrupt it.
+/// With `maxMoveRate`, this much data makes a scale-down slow enough that the test can revert it on a busy machine.
 const KEYS: usize = 25_000;
 /// Time limit for moves, including pod starts and stops.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
