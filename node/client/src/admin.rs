@@ -44,6 +44,8 @@ const ATTEMPT_DIVISOR: u32 = 4;
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(5);
 /// A rejected change is not retried with less time left. The response would come too late, and the outcome would be unknown.
 const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
+/// Longest list of addresses in an error.
+const MAX_NAMED: usize = 5;
 
 /// A client for the admin API of one store. Clones share the list of addresses.
 #[derive(Debug, Clone)]
@@ -567,7 +569,7 @@ impl Admin {
     /// Tries the addresses in rotation until a response reports the outcome.
     pub(crate) async fn run(&self, message: Message, safety: Safety) -> Result<Reply> {
         let deadline = Instant::now() + self.deadline;
-        let mut retry = RetryState { last: "timed out before the first attempt".to_owned(), ..RetryState::default() };
+        let mut retry = RetryState::default();
         let mut share = if safety.repeatable() { self.deadline / ATTEMPT_DIVISOR } else { self.deadline };
         let retry_until = |retry: &RetryState| match safety == Safety::Read || retry.unknown_attempt.is_some() {
             true => deadline,
@@ -602,7 +604,9 @@ impl Admin {
                         reason
                     }
                 };
-                retry.last = format!("{address}: {reason}");
+                if !retry.failures.iter().any(|(failed, _)| *failed == address) {
+                    retry.failures.push((address, reason));
+                }
             }
             if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until(&retry) {
                 return Err(retry.give_up());
@@ -643,7 +647,8 @@ impl Admin {
 struct RetryState {
     /// Set if an earlier attempt may have been applied. Contains the reason.
     unknown_attempt: Option<String>,
-    last: String,
+    /// The first failure of each address. A later attempt may have had almost no time.
+    failures: Vec<(Authority, String)>,
     /// The most recent reason that a member gave for a temporary rejection.
     explained: Option<String>,
     busy: bool,
@@ -668,10 +673,21 @@ impl RetryState {
         match self.unknown_attempt.take() {
             Some(reason) => Error::OutcomeUnknown { reason },
             None => Error::Unavailable {
-                reason: self.explained.take().unwrap_or_else(|| std::mem::take(&mut self.last)),
+                reason: self.explained.take().unwrap_or_else(|| self.describe_failures()),
                 overloaded: self.busy,
                 attempts: self.attempts,
             },
+        }
+    }
+
+    /// Names every address, because the client can't distinguish a frozen member from one that waits for it.
+    fn describe_failures(&self) -> String {
+        let named = self.failures.iter().take(MAX_NAMED).map(|(address, reason)| format!("{address}: {reason}"));
+        let named = named.collect::<Vec<_>>().join("; ");
+        match self.failures.len() {
+            0 => "timed out before the first attempt".to_owned(),
+            1 => named,
+            count => format!("none of {count} members completed the request: {named}"),
         }
     }
 }

@@ -220,3 +220,15 @@ async fn a_status_has_an_integrity_unless_its_release_is_older() {
     assert_eq!(json!(nodes.status(&fake.address).await.unwrap().integrity()), integrity);
     assert_eq!(nodes.status(&fake.address).await.unwrap().integrity(), None);
 }
+
+#[tokio::test]
+async fn a_call_without_any_response_names_every_member() {
+    let (one, two) = (Fake::start(vec![Turn::Hang; 4]).await, Fake::start(vec![Turn::Hang; 4]).await);
+    let client = Client::builder(["127.0.0.1:1"]).deadline(Duration::from_secs(2)).build().unwrap();
+    let error = client.admin_at([one.address.as_str(), two.address.as_str()]).unwrap().policy().await.unwrap_err();
+    let text = error.to_string();
+    assert!(text.contains("none of 2 members completed the request"), "{text}");
+    for fake in [one, two] {
+        assert!(text.contains(&format!("{}: no response within", fake.address)), "{text}");
+    }
+}
