@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep};
 use crate::check::Check;
 use crate::client::Client;
 use crate::error::{Error, Result, invalid, unexpected_read};
+use crate::missing_leader::MAX_NAMED;
 use crate::node::MemberSpec;
 use crate::recovery::{Confirmation, Preview, Recovered};
 use crate::request::{SEGMENT, json};
@@ -44,8 +45,6 @@ const ATTEMPT_DIVISOR: u32 = 4;
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(5);
 /// A rejected change is not retried with less time left. The response would come too late, and the outcome would be unknown.
 const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
-/// Longest list of addresses in an error.
-const MAX_NAMED: usize = 5;
 
 /// A client for the admin API of one store. Clones share the list of addresses.
 #[derive(Debug, Clone)]
@@ -604,9 +603,8 @@ impl Admin {
                         reason
                     }
                 };
-                if !retry.failures.iter().any(|(failed, _)| *failed == address) {
-                    retry.failures.push((address, reason));
-                }
+                retry.failures.retain(|(failed, _)| *failed != address);
+                retry.failures.insert(0, (address, reason));
             }
             if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until(&retry) {
                 return Err(retry.give_up());
@@ -647,7 +645,7 @@ impl Admin {
 struct RetryState {
     /// Set if an earlier attempt may have been applied. Contains the reason.
     unknown_attempt: Option<String>,
-    /// The first failure of each address. A later attempt may have had almost no time.
+    /// The latest failure of each address, newest first.
     failures: Vec<(Authority, String)>,
     /// The most recent reason that a member gave for a temporary rejection.
     explained: Option<String>,
@@ -680,7 +678,7 @@ impl RetryState {
         }
     }
 
-    /// Names every address, because the client can't distinguish a frozen member from one that waits for it.
+    /// Names several addresses, because a healthy member that waits for a frozen one does not respond either.
     fn describe_failures(&self) -> String {
         let named = self.failures.iter().take(MAX_NAMED).map(|(address, reason)| format!("{address}: {reason}"));
         let named = named.collect::<Vec<_>>().join("; ");

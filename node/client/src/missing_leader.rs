@@ -10,7 +10,7 @@ use crate::reach::Reach;
 use crate::ring::Member;
 
 /// Longest list of members in an explanation.
-const MAX_NAMED: usize = 5;
+pub(crate) const MAX_NAMED: usize = 5;
 
 /// Returns the explanation, or `None` if a leader exists, is not needed, or is unknown.
 pub(crate) fn explain(table: &Table, reach: &Reach, target: Target<'_>) -> Option<String> {

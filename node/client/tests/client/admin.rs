@@ -232,3 +232,11 @@ async fn a_call_without_any_response_names_every_member() {
         assert!(text.contains(&format!("{}: no response within", fake.address)), "{text}");
     }
 }
+
+#[tokio::test]
+async fn a_call_reports_the_latest_failure_of_a_member() {
+    let fake = Fake::start([Turn::Break, Turn::Hang, Turn::Hang]).await;
+    let client = Client::builder(["127.0.0.1:1"]).deadline(Duration::from_secs(2)).build().unwrap();
+    let text = client.admin_at([fake.address.as_str()]).unwrap().policy().await.unwrap_err().to_string();
+    assert!(text.contains(&format!("{}: no response within", fake.address)), "{text}");
+}
