@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::check::Check;
 use crate::client::Client;
-use crate::error::{Error, Result, invalid, unexpected_read};
+use crate::error::{Error, NO_CONNECTION, Result, invalid, unexpected_read};
 use crate::missing_leader::MAX_NAMED;
 use crate::node::MemberSpec;
 use crate::recovery::{Confirmation, Preview, Recovered};
@@ -680,7 +680,12 @@ impl RetryState {
 
     /// Names several addresses, because a healthy member that waits for a frozen one does not respond either.
     fn describe_failures(&self) -> String {
-        let named = self.failures.iter().take(MAX_NAMED).map(|(address, reason)| format!("{address}: {reason}"));
+        let has_connected = self.failures.iter().any(|(_, reason)| !reason.contains(NO_CONNECTION));
+        let named = self.failures.iter().take(MAX_NAMED).map(|(address, reason)| {
+            // With the original text, `Error::is_unreachable` would report the whole store as unreachable.
+            let reason = if has_connected && reason.contains(NO_CONNECTION) { "can't connect" } else { reason };
+            format!("{address}: {reason}")
+        });
         let named = named.collect::<Vec<_>>().join("; ");
         match self.failures.len() {
             0 => "timed out before the first attempt".to_owned(),

@@ -153,7 +153,7 @@ impl Error {
 }
 
 /// Substring of the reason if connecting failed.
-const NO_CONNECTION: &str = "no connection (";
+pub(crate) const NO_CONNECTION: &str = "no connection (";
 /// Substring of the reason if an endpoint is not a client port.
 pub(crate) const WRONG_PORT: &str = "not an Annulus client port";
 /// Start of the reason if a TLS handshake failed.

@@ -240,3 +240,13 @@ async fn a_call_reports_the_latest_failure_of_a_member() {
     let text = client.admin_at([fake.address.as_str()]).unwrap().policy().await.unwrap_err().to_string();
     assert!(text.contains(&format!("{}: no response within", fake.address)), "{text}");
 }
+
+#[tokio::test]
+async fn a_store_is_unreachable_only_if_no_member_accepts_a_connection() {
+    let frozen = Fake::start(vec![Turn::Hang; 4]).await;
+    let client = Client::builder(["127.0.0.1:1"]).deadline(Duration::from_secs(2)).build().unwrap();
+    let error = client.admin_at(["127.0.0.1:1", frozen.address.as_str()]).unwrap().policy().await.unwrap_err();
+    assert!(!error.is_unreachable() && error.to_string().contains("127.0.0.1:1: can't connect"), "{error}");
+    let error = client.admin_at(["127.0.0.1:1", "127.0.0.1:2"]).unwrap().policy().await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+}
