@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use annulus_types::keyspace::Name;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::AuditRules;
+use crate::limits::{self, LimitRules};
 use crate::policy::{Invalid, Policy, check_rule_name};
 use crate::rule::{Can, Subject, validate_subjects};
 
@@ -39,7 +41,7 @@ pub struct KeyspaceRule {
     pub on_request: Vec<Subject>,
 }
 
-/// A [`VersionedPolicy`](crate::VersionedPolicy) with the rules for keyspaces.
+/// A [`VersionedPolicy`](crate::VersionedPolicy) with the rules for keyspaces, the limits and the audited prefixes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -49,6 +51,12 @@ pub struct FullPolicy {
     /// In a response, `None` means that not all members support keyspaces. In a request, it keeps the current rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keyspace_rules: Option<KeyspaceRules>,
+    /// In a response, `None` means that not all members support limits. In a request, it keeps the current limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limits: Option<LimitRules>,
+    /// `None` has the same meaning as for `limits`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit: Option<AuditRules>,
 }
 
 impl KeyspaceRule {
@@ -109,6 +117,12 @@ impl FullPolicy {
             }
         }
         Ok(())
+    }
+
+    /// Returns the first validation error of the limits and the audited prefixes.
+    pub fn validate_limits_and_audit(&self) -> Result<(), Invalid> {
+        self.limits.iter().try_for_each(limits::validate)?;
+        self.audit.iter().try_for_each(AuditRules::validate)
     }
 
     /// Takes the rules for keyspaces from the policy that this one replaces. If a subject was removed from the other part of a

@@ -7,7 +7,9 @@
 //!
 //! Rules only allow. Everything that no rule allows is denied. This crate opens no files or sockets, and reads no clock.
 
+mod audit;
 mod keyspace;
+mod limits;
 mod policy;
 mod rights;
 mod rule;
@@ -15,7 +17,9 @@ mod settings;
 #[cfg(feature = "verify")]
 mod verify;
 
+pub use audit::{AuditIndex, AuditRules, MAX_AUDITED_PREFIXES};
 pub use keyspace::{FullPolicy, KEYSPACE_USER_PREFIX, KeyspaceRule, KeyspaceRules};
+pub use limits::{LimitIndex, LimitRule, LimitRules, MAX_QUOTA_PREFIXES, Quota};
 pub use policy::{Invalid, Jwk, MAX_POLICY_BYTES, MIN_TOKEN_BYTES, Policy, ServiceAccounts, Token, VersionedPolicy};
 pub use rights::{Rights, RuleIndex};
 pub use rule::{Can, Grant, Rule, Subject, check_user_name};

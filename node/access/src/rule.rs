@@ -190,9 +190,13 @@ impl Grant {
             let reason = "it must have `keys` with read or write, `locks` with hold or inspect, or neither with admin or metrics";
             return Err(reason.to_owned());
         }
-        if self.keys.iter().chain(&self.locks).any(|prefix| prefix.len() > MAX_PREFIX_BYTES) {
-            return Err(format!("a prefix has at most {MAX_PREFIX_BYTES} bytes"));
-        }
-        Ok(())
+        self.keys.iter().chain(&self.locks).try_for_each(|prefix| check_prefix(prefix))
     }
+}
+
+pub(crate) fn check_prefix(prefix: &str) -> Result<(), String> {
+    if prefix.len() > MAX_PREFIX_BYTES {
+        return Err(format!("a prefix has at most {MAX_PREFIX_BYTES} bytes"));
+    }
+    Ok(())
 }
