@@ -16,7 +16,52 @@ macro_rules! files {
     };
 }
 
-files!["index.html"];
+files![
+    "audit.js",
+    "base.css",
+    "bytes.js",
+    "changes.js",
+    "chart.js",
+    "dom.js",
+    "draft.js",
+    "editor.js",
+    "escapes.js",
+    "format.js",
+    "health.js",
+    "http.js",
+    "icon.svg",
+    "index.html",
+    "json.js",
+    "key_panel.js",
+    "keys.js",
+    "keyspace.js",
+    "listing.js",
+    "live.js",
+    "locks.js",
+    "main.js",
+    "member_table.js",
+    "members.js",
+    "overview.js",
+    "parts.css",
+    "parts.js",
+    "pictures.css",
+    "plain_keys.js",
+    "ring.js",
+    "ring_layout.js",
+    "route.js",
+    "session.js",
+    "shell.js",
+    "sign_in.js",
+    "source.js",
+    "storage.js",
+    "store.js",
+    "toast.js",
+    "top.js",
+    "traffic.js",
+    "transactions.js",
+    "usage.js",
+    "value.js",
+];
 
 impl File {
     /// Returns the file with this name. The empty name is that of the page.
@@ -34,5 +79,33 @@ impl File {
             Some("svg") => "image/svg+xml",
             _ => "application/octet-stream",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_list_has_every_file_of_the_folder() {
+        let entries = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/web")).unwrap();
+        let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        assert_eq!(Vec::from_iter(FILES.iter().map(|file| file.name)), names, "update `files!`, in sorted order");
+    }
+
+    #[test]
+    fn every_file_has_a_type_that_a_browser_accepts() {
+        for file in FILES {
+            assert_ne!(file.content_type(), "application/octet-stream", "{}", file.name);
+        }
+    }
+
+    #[test]
+    fn only_listed_names_are_found() {
+        assert_eq!(File::find("").unwrap().name, "index.html");
+        assert!(["../Cargo.toml", "/main.js", "main"].into_iter().all(|name| File::find(name).is_none()));
     }
 }

@@ -1,0 +1,62 @@
+// Who changed a key, or the keys below a prefix.
+
+import { field } from './bytes.js';
+import { h } from './dom.js';
+import { json } from './http.js';
+import { Poll } from './live.js';
+import { Pager, badge, card, clientView, empty, loaded, missingNotice, name, prose, table, timeView } from './parts.js';
+
+/** @import { Audit, AuditEvent } from '../api.js' */
+/** @import { Bytes } from './bytes.js' */
+
+const INTERVAL_MS = 5000;
+const PAGE_ROWS = 8;
+/** @type {Record<string, string | undefined>} */
+const ACTIONS = {
+  put: 'Put',
+  delete: 'Deleted',
+  delete_prefix: 'Deleted prefix',
+  delete_range: 'Deleted range',
+  touch: 'Changed TTL',
+  increment: 'Incremented',
+  update: 'Updated',
+};
+
+export class AuditLog {
+  #pager = new Pager(PAGE_ROWS);
+
+  /** @param {{key?: Bytes, prefix?: Bytes, keyspace?: string}} query @param {AbortSignal} signal */
+  constructor(query, signal) {
+    this.key = query.key;
+    /** @type {Poll<Audit>} */
+    this.poll = new Poll(signal, INTERVAL_MS, () => json('v1/audit', { query, signal }));
+  }
+
+  /** @param {(key: Bytes) => string} linkOf */
+  view(linkOf) {
+    const content = loaded(this.poll, 'This token may not see who changed these keys.', (audit) => {
+      const hasOtherKeys = audit.events.some((event) => field(event, 'key') !== this.key);
+      const list = this.#pager.view(audit.events, (page) =>
+        table('Audit log', page, (event) => ({ key: `${event.time} ${event.member} ${field(event, 'key')}` }), [
+          { title: 'Time', class: 'tight', cell: ({ time }) => timeView(time) },
+          { title: 'Change', class: 'tight', cell: actionCell },
+          hasOtherKeys && { title: 'Key', cell: (event) => h('a', { href: linkOf(field(event, 'key')) }, name(field(event, 'key'))) },
+          { title: 'Client', cell: ({ client }) => clientView(client) },
+        ]),
+      );
+      const none = audit.audited
+        ? 'The audit log has no changes here.'
+        : 'Changes here are not recorded. An administrator starts that with `annulus access audit PREFIX`.';
+      return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none))];
+    });
+    return card(this.key === undefined ? 'Who changed these keys' : 'Who changed this key', undefined, content);
+  }
+}
+
+/** @param {AuditEvent} event */
+function actionCell({ action, outcome }) {
+  return [
+    badge(action.startsWith('delete') ? 'bad' : 'plain', ACTIONS[action] ?? action),
+    outcome !== 'applied' && h('small', 'outcome unknown'),
+  ];
+}

@@ -1,0 +1,67 @@
+// Numbers, sizes and times as text.
+
+const SIZE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
+const MAX_NAMED = 5;
+const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
+const short = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 3 });
+
+/** @param {number} number */
+export function count(number) {
+  return whole.format(number);
+}
+
+/** A measured number, with fewer decimals the larger it is. @param {number} number */
+export function measure(number) {
+  return number >= 100 ? whole.format(number) : short.format(Number(number.toFixed(number < 1 ? 2 : 1)));
+}
+
+/** As in `3 keys`. @param {number} number @param {string} one @param {string} many */
+export function plural(number, one, many = `${one}s`) {
+  return `${count(number)} ${number === 1 ? one : many}`;
+}
+
+/** @param {number} bytes */
+export function size(bytes) {
+  const power = Math.min(Math.max(Math.floor(Math.log2(bytes) / 10), 0), SIZE_UNITS.length - 1);
+  return `${power === 0 ? count(bytes) : measure(bytes / 1024 ** power)} ${SIZE_UNITS[power]}`;
+}
+
+/** Rounds down, so that 100 % means full. @param {number} share */
+export function percent(share) {
+  return `${Math.floor(share * 100 + 1e-9)} %`;
+}
+
+/** @param {number} ms */
+export function latency(ms) {
+  return ms < 1000 ? `${measure(ms)} ms` : `${measure(ms / 1000)} s`;
+}
+
+/** The two largest units of a duration. @param {number} ms */
+export function duration(ms) {
+  const seconds = Math.floor(Math.max(ms, 0) / 1000);
+  const amounts = [Math.floor(seconds / 86_400), Math.floor(seconds / 3600) % 24, Math.floor(seconds / 60) % 60, seconds % 60];
+  const first = amounts.findIndex((amount) => amount > 0);
+  if (first < 0) return ms > 0 ? '< 1 s' : '0 s';
+  const parts = amounts.map((amount, index) => amount > 0 && `${count(amount)} ${['d', 'h', 'min', 's'][index]}`);
+  return parts
+    .slice(first, amounts[0] >= 10 ? 1 : first + 2)
+    .filter(Boolean)
+    .join(' ');
+}
+
+/** The local time of day. @param {number} ms */
+export function clock(ms) {
+  return new Date(ms).toTimeString().slice(0, 8);
+}
+
+/** The local date and time. @param {number} ms */
+export function date(ms) {
+  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  return Number.isNaN(local.getTime()) ? 'an invalid time' : `${local.toISOString().slice(0, 10)} ${clock(ms)}`;
+}
+
+/** Names the first items of a list, as in `a, b and c`. @param {string[]} items */
+export function some(items) {
+  const named = items.length > MAX_NAMED ? [...items.slice(0, MAX_NAMED - 1), `${count(items.length - MAX_NAMED + 1)} others`] : items;
+  return named.length > 1 ? `${named.slice(0, -1).join(', ')} and ${named.at(-1)}` : named.join('');
+}

@@ -1,0 +1,177 @@
+// The page "Locks and transactions".
+
+import { field, isDotSegment, percentEncode, toText } from './bytes.js';
+import { h } from './dom.js';
+import { count, duration, plural } from './format.js';
+import { consistency, currentOrStale, json } from './http.js';
+import { Poll, Slot, now } from './live.js';
+import { Pager, badge, bar, card, empty, focusSelectedRow, loaded, name, search, staleNotice, table } from './parts.js';
+import { link } from './route.js';
+import { Transactions } from './transactions.js';
+
+/** @import { Lock, Page, Place } from '../api.js' */
+/** @import { Bytes } from './bytes.js' */
+/** @import { Parameters } from './route.js' */
+
+const INTERVAL_MS = 2000;
+/** The largest page of the API. The console sorts only what it has loaded. */
+const LOADED_LOCKS = 1000;
+const PAGE_ROWS = 15;
+
+/** @param {AbortSignal} signal */
+export function locksPage(signal) {
+  /** @type {Slot<LockList>} */
+  const list = new Slot(signal);
+  /** @type {Slot<LockPanel>} */
+  const panel = new Slot(signal);
+  const transactions = new Transactions(signal);
+  return (/** @type {Parameters} */ { prefix = '', cursor, lock }) => {
+    if (!lock) panel.clear();
+    return [
+      h(
+        'div.title',
+        h('h1', 'Locks and transactions'),
+        search('Prefix of locks', toText(prefix) ?? '', ['List'], (text) => (location.hash = link('locks', { prefix: text }))),
+      ),
+      lock && h('div', { key: lock }, panel.use([lock], (inner) => new LockPanel(lock, inner)).view(link('locks', { prefix, cursor }))),
+      list.use([prefix, cursor], (inner) => new LockList(prefix, cursor, inner)).view(lock),
+      transactions.view(),
+    ];
+  };
+}
+
+/** @param {Place} place */
+function ownerView(place) {
+  const description = field(place, 'description');
+  return [
+    h('span.strong', name(field(place, 'owner'), Infinity)),
+    place.disconnected && [' ', badge('warn', 'Disconnected')],
+    description && h('small', name(description, Infinity)),
+  ];
+}
+
+/** @param {Place} holder @param {number} ageMs The time since the lock was read. */
+function leaseView({ left_ms, ttl_ms }, ageMs) {
+  const leftMs = Math.max(left_ms - ageMs, 0);
+  return h('div.meter', { title: `of ${duration(ttl_ms)}` }, bar(leftMs / ttl_ms), h('span.long', duration(leftMs)));
+}
+
+/** @param {Poll<unknown>} poll */
+function ageOf(poll) {
+  return Math.max(now() - poll.time, 0);
+}
+
+class LockList {
+  #pager = new Pager(PAGE_ROWS);
+
+  /** @param {Bytes} prefix @param {string | undefined} cursor @param {AbortSignal} signal */
+  constructor(prefix, cursor, signal) {
+    this.prefix = prefix;
+    this.cursor = cursor;
+    this.poll = new Poll(signal, INTERVAL_MS, () =>
+      currentOrStale(async (isStale) => {
+        /** @type {Page<Lock>} */
+        const page = await json('v1/locks', { query: { prefix, cursor, limit: String(LOADED_LOCKS), ...consistency(isStale) }, signal });
+        const heldMs = (/** @type {Lock} */ lock) => lock.holders[0]?.held_ms ?? 0;
+        page.items.sort((a, b) => b.waiting_count - a.waiting_count || heldMs(b) - heldMs(a));
+        return page;
+      }),
+    );
+  }
+
+  /** @param {Bytes | undefined} selected */
+  view(selected) {
+    const { prefix, cursor } = this;
+    const content = loaded(this.poll, 'Locks need the right `inspect`, which this token lacks for this prefix.', (page) => {
+      const first = cursor && h('a', { href: link('locks', { prefix }) }, 'First locks');
+      const next = page.cursor && h('a', { href: link('locks', { prefix, cursor: page.cursor }) }, 'Next locks');
+      const none = empty(prefix ? 'No lock with this prefix is held.' : 'No lock is held.');
+      return [
+        staleNotice(page),
+        page.items.length > 0 ? this.#pager.view(page.items, (locks) => this.#table(locks, selected)) : none,
+        (first || next) && h('p.note', `The console loads up to ${count(LOADED_LOCKS)} locks at a time, by name. `, first, ' ', next),
+      ];
+    });
+    return card('Locks', 'Longest queue first', content);
+  }
+
+  /** @param {Lock[]} locks @param {Bytes | undefined} selected */
+  #table(locks, selected) {
+    const ageMs = ageOf(this.poll);
+    const linkOf = (/** @type {Lock} */ lock) => link('locks', { prefix: this.prefix, cursor: this.cursor, lock: field(lock, 'name') });
+    const holderCell = (/** @type {Lock} */ { holders: [first, ...others] }) =>
+      first && [
+        ownerView(first),
+        first.mode === 'shared' && h('small', others.length > 0 ? `shared with ${plural(others.length, 'other')}` : 'shared'),
+      ];
+    const queueCell = (/** @type {Lock} */ { waiting: [first], waiting_count }) =>
+      first
+        ? [badge('warn', `${count(waiting_count)} waiting`), h('small', `for ${duration(first.waited_ms + ageMs)}`)]
+        : h('span.muted', 'none');
+    return table('Locks', locks, (lock) => ({ key: field(lock, 'name'), class: field(lock, 'name') === selected && 'selected' }), [
+      { title: 'Lock', cell: (lock) => h('a', { href: linkOf(lock) }, name(field(lock, 'name'))) },
+      { title: 'Holder', cell: holderCell },
+      { title: 'Token', class: 'number wide', cell: ({ holders: [first] }) => first?.token },
+      { title: 'Held for', class: 'number wide', cell: ({ holders: [first] }) => first && duration(first.held_ms + ageMs) },
+      { title: 'Lease left', class: 'gauge wide', cell: ({ holders: [first] }) => first && leaseView(first, ageMs) },
+      { title: 'Queue', class: 'number', cell: queueCell },
+    ]);
+  }
+}
+
+class LockPanel {
+  #holders = new Pager(PAGE_ROWS);
+  #queue = new Pager(PAGE_ROWS);
+
+  /** @param {Bytes} lock @param {AbortSignal} signal */
+  constructor(lock, signal) {
+    this.lock = lock;
+    /** @type {(isStale: boolean) => Promise<Partial<Lock>>} */
+    const read = async (isStale) => {
+      if (!isDotSegment(lock))
+        return json(`v1/locks/${percentEncode(lock)}`, { query: { consistency: consistency(isStale).consistency }, also: [404], signal });
+      const [first] = (await json('v1/locks', { query: { prefix: lock, limit: '1', ...consistency(isStale) }, signal })).items;
+      return first?.name === lock ? first : {};
+    };
+    this.poll = new Poll(signal, INTERVAL_MS, () => currentOrStale(read));
+  }
+
+  /** @param {string} closeLink */
+  view(closeLink) {
+    const ageMs = ageOf(this.poll);
+    const identify = (/** @type {Place} */ { token }) => ({ key: String(token) });
+    const content = loaded(
+      this.poll,
+      'This token may not inspect this lock.',
+      ({ holders = [], waiting = [], waiting_count = 0, isStale }) => [
+        staleNotice({ isStale }),
+        holders.length === 0
+          ? empty('This lock is free.')
+          : this.#holders.view(holders, (page) =>
+              table('Holders', page, identify, [
+                { title: 'Holder', cell: ownerView },
+                { title: 'Mode', class: 'wide', cell: ({ mode }) => mode },
+                { title: 'Token', class: 'number', cell: ({ token }) => token },
+                { title: 'Held for', class: 'number', cell: ({ held_ms }) => duration(held_ms + ageMs) },
+                { title: 'Lease left', class: 'gauge', cell: (holder) => leaseView(holder, ageMs) },
+              ]),
+            ),
+        waiting.length > 0 &&
+          this.#queue.view(waiting, (page) =>
+            table('Queue', page, identify, [
+              { title: 'Queue', class: 'tight', cell: (place) => `${waiting.indexOf(place) + 1}.` },
+              { title: 'Client', cell: ownerView },
+              { title: 'Mode', class: 'wide', cell: ({ mode }) => mode },
+              { title: 'Waiting for', class: 'number', cell: ({ waited_ms }) => duration(waited_ms + ageMs) },
+              { title: 'Gives up in', class: 'number', cell: ({ left_ms }) => duration(left_ms - ageMs) },
+            ]),
+          ),
+        waiting_count > waiting.length &&
+          h('p.note', `These are the first ${count(waiting.length)} of ${count(waiting_count)} waiting clients.`),
+        waiting_count > 0 && h('p.note', 'If a holder is stuck, stop its process. The next client gets the lock when the lease ends.'),
+      ],
+    );
+    const title = h('span.subject', { tabindex: -1, mounted: (element) => element.focus() }, name(this.lock, Infinity));
+    return card(title, h('a.button.quiet', { href: closeLink, onclick: focusSelectedRow }, 'Close'), content);
+  }
+}
