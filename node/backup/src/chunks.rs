@@ -50,12 +50,22 @@ impl Repository {
         parts: &'a [Part],
         prefix: &'a [u8],
     ) -> LocalBoxStream<'a, Result<Chunk, Error>> {
+        self.chunks_where(id, parts, move |entry| entry.may_have_prefix(prefix))
+    }
+
+    /// Like [`Self::chunks`], but with any condition. Because of the read-ahead, it is evaluated some chunks early.
+    pub(crate) fn chunks_where<'a>(
+        &'a self,
+        id: &'a str,
+        parts: &'a [Part],
+        is_wanted: impl Fn(&Entry) -> bool + Copy + 'a,
+    ) -> LocalBoxStream<'a, Result<Chunk, Error>> {
         let indexes = stream::iter(parts)
             .map(move |part| async move { Ok::<_, Error>((part.partition, Index::of_part(self, id, part).await?)) })
             .buffered(INDEXES_AHEAD);
         let batches = indexes.map_ok(move |(partition, index)| {
             stream::try_unfold(index, move |mut index| async move {
-                Ok::<_, Error>(self.next_batch(partition, &mut index, prefix).await?.map(|batch| (batch, index)))
+                Ok::<_, Error>(self.next_batch(partition, &mut index, &is_wanted).await?.map(|batch| (batch, index)))
             })
         });
         let fetched = batches.try_flatten().map_ok(move |batch| self.fetch(batch)).try_buffered(BATCHES_AHEAD);
@@ -66,12 +76,25 @@ impl Repository {
         chunks.try_flatten().boxed_local()
     }
 
-    async fn next_batch(&self, partition: u32, index: &mut Index, prefix: &[u8]) -> Result<Option<Batch>, Error> {
+    /// Returns the records of one chunk of an index, with one request.
+    pub(crate) async fn read_chunk(&self, index: &Index, entry: &Entry) -> Result<Vec<Record>, Error> {
+        let codec = self.codec(index.summary.packs[entry.place.pack as usize].name.clone());
+        let start = u64::from(entry.place.offset);
+        let frame = self.storage.get_exact(&codec.name, start..start + u64::from(entry.place.length)).await?;
+        self.decode_records(&codec, entry, frame)
+    }
+
+    async fn next_batch(
+        &self,
+        partition: u32,
+        index: &mut Index,
+        is_wanted: &dyn Fn(&Entry) -> bool,
+    ) -> Result<Option<Batch>, Error> {
         let mut batch = Batch { partition, entries: Vec::new(), codecs: BTreeMap::new(), ranges: BTreeMap::new() };
         let mut bytes = 0;
         while bytes < BATCH_BYTES && batch.entries.len() < MAX_BATCH_CHUNKS {
             let Some(entry) = index.next().await? else { break };
-            if entry.may_have_prefix(prefix) {
+            if is_wanted(&entry) {
                 let pack = &index.summary.packs[entry.place.pack as usize];
                 batch.codecs.entry(entry.place.pack).or_insert_with(|| self.codec(pack.name.clone()));
                 bytes += u64::from(entry.place.length);
@@ -100,11 +123,15 @@ impl Repository {
         let (Place { pack, length, .. }, offset) = (entry.place, u64::from(entry.place.offset));
         let ((_, start), bytes) = batch.ranges.range(..=(pack, offset)).next_back().expect("each frame was fetched");
         let frame = bytes.slice((offset - start) as usize..).slice(..length as usize);
-        let codec = &batch.codecs[&pack];
+        Ok(Chunk { partition: batch.partition, records: self.decode_records(&batch.codecs[&pack], entry, frame)? })
+    }
+
+    fn decode_records(&self, codec: &Codec, entry: &Entry, frame: Bytes) -> Result<Vec<Record>, Error> {
+        let offset = u64::from(entry.place.offset);
         let content = Some(codec.decode(&self.storage, offset, frame)?);
         let content = content.filter(|content| self.keys.chunk_hash(content) == entry.hash);
         match content.map(record::decode) {
-            Some(Ok(records)) => Ok(Chunk { partition: batch.partition, records }),
+            Some(Ok(records)) => Ok(records),
             _ => Err(self.storage.damaged(&codec.name, &format!("the chunk at byte {offset} differs from its index"))),
         }
     }

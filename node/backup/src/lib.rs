@@ -8,6 +8,7 @@
 //! archive   write_mark 1, 2, 3 … after a backup of the same chain
 //! restore   resolve ─▶ read_step 0, 1, 2 …, or read_prefix
 //!           keyspaces ─▶ read_keyspace_step 0, 1, 2 …
+//! read      resolve ─▶ find_keyspace, if needed ─▶ get or scan
 //! ```
 //!
 //! The futures need a Tokio runtime and are not `Send`. They hash and compress on the caller's thread.
@@ -32,8 +33,10 @@ mod folder;
 mod frame;
 mod header;
 mod index;
+mod item;
 mod key_file;
 mod location;
+mod lookup;
 mod mark;
 mod model;
 mod names;
@@ -42,6 +45,8 @@ mod part;
 mod repository;
 mod resolve;
 mod restore;
+mod scan;
+mod sorter;
 mod storage;
 mod surprise;
 mod time;
@@ -53,6 +58,7 @@ mod versions;
 
 pub use crate::counts::logical_bytes;
 pub use crate::error::Error;
+pub use crate::item::{Item, Revisions, Scope};
 pub use crate::key_file::MIN_KEY_BYTES;
 pub use crate::location::Location;
 pub use crate::model::{
@@ -61,5 +67,6 @@ pub use crate::model::{
 };
 pub use crate::names::check_name;
 pub use crate::repository::Repository;
+pub use crate::scan::Scan;
 pub use crate::surprise::Surprise;
 pub use crate::time::format_time;

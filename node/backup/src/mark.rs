@@ -4,13 +4,15 @@ use std::pin::{Pin, pin};
 
 use annulus_types::record::{self, LIST_BYTES, Record};
 use bytes::{Buf, BufMut, Bytes};
-use futures_util::{Stream, TryStreamExt};
+use futures_util::stream::LocalBoxStream;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
 use crate::error::Error;
 use crate::frame::{Codec, Reader};
-use crate::model::{ChainPosition, Mark, Moment};
+use crate::model::{ChainPosition, Mark, Moment, Point};
 use crate::names::{self, check_name};
 use crate::repository::Repository;
+use crate::storage::PARALLEL_REQUESTS;
 use crate::upload::Upload;
 
 const FIRST_READ_BYTES: u64 = 512 * 1024;
@@ -29,6 +31,17 @@ impl Repository {
         changes: impl Stream<Item = Result<(u32, Vec<Record>), Error>>,
     ) -> Result<u64, Error> {
         self.upload_mark(position, moment, pin!(changes)).await
+    }
+
+    /// Opens these marks of a point, from the newest to the oldest.
+    pub(crate) fn newest_first<'a>(
+        &'a self,
+        point: &'a Point,
+        marks: &'a [Mark],
+    ) -> LocalBoxStream<'a, Result<MarkReader, Error>> {
+        let chain = point.backup.chain.as_ref().map_or("", |position| &position.chain);
+        let open = move |mark: &Mark| MarkReader::open(self, chain, *mark, Some(point.clocks_ms.len()));
+        stream::iter(marks.iter().rev()).map(open).buffered(PARALLEL_REQUESTS).boxed_local()
     }
 
     async fn upload_mark(&self, position: &ChainPosition, moment: &Moment, changes: Changes<'_>) -> Result<u64, Error> {

@@ -21,11 +21,9 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::error::Error;
 use crate::header::sha256;
-use crate::mark::MarkReader;
 use crate::model::{Backup, Mark, Part, Point, Section};
 use crate::names;
 use crate::repository::Repository;
-use crate::storage::PARALLEL_REQUESTS;
 
 /// A step of the backup ends with the part that reaches this size of keys and values.
 const STEP_PART_BYTES: u64 = 64 * 1024 * 1024;
@@ -49,7 +47,7 @@ struct Selection<'a> {
 }
 
 impl Backup {
-    fn parts_of(&self, section: Section) -> &[Part] {
+    pub(crate) fn parts_of(&self, section: Section) -> &[Part] {
         let (keys, keyspaces) = self.parts.split_at(self.moment.partitions.len());
         if section == Section::Keys { keys } else { keyspaces }
     }
@@ -209,10 +207,8 @@ impl Repository {
     async fn produce(&self, point: &Point, selection: Selection<'_>, mut lists: Lists<'_>) -> Result<(), Error> {
         let Selection { section, parts, marks, prefix, skips_deletions } = selection;
         let has_prefix = |record: &Record| record.key.bytes().starts_with(prefix);
-        let chain = point.backup.chain.as_ref().map_or("", |position| &position.chain);
         let mut changed = HashSet::new();
-        let open = |mark: &Mark| MarkReader::open(self, chain, *mark, Some(point.clocks_ms.len()));
-        let mut readers = stream::iter(marks.iter().rev()).map(open).buffered(PARALLEL_REQUESTS).enumerate();
+        let mut readers = self.newest_first(point, marks).enumerate();
         while let Some((position, reader)) = readers.next().await {
             let (mut reader, is_last) = (reader?, position + 1 == marks.len() && parts.is_empty());
             while let Some((partition, records)) = reader.next().await? {

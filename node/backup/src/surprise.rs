@@ -81,7 +81,7 @@ impl fmt::Display for Surprise {
                 let missing = humantime::format_duration(missing);
                 write!(
                     f,
-                    "no point is close to {requested}: the restore lacks the writes of the {missing} after {point}"
+                    "no point is close to {requested}: the chosen one lacks the writes of the {missing} after {point}"
                 )?;
                 next_ms.iter().try_for_each(|next_ms| write!(f, "; the next backup is at {}", format_time(*next_ms)))
             }
@@ -89,16 +89,13 @@ impl fmt::Display for Surprise {
                 let [requested, point] = [*requested_ms, *point_ms].map(format_time);
                 write!(
                     f,
-                    "{requested} is in the future, so the restore has the state of {point}; check the date and the time zone"
+                    "{requested} is in the future, so the state of {point} is used; check the date and the time zone"
                 )
             }
             Self::SeveralStores { chosen, others } => {
                 let mut others = Vec::from_iter(others);
                 others.sort_by_key(|(_, time_ms)| std::cmp::Reverse(**time_ms));
-                write!(
-                    f,
-                    "the location has backups of several stores, and the restore uses {chosen:.8}; the others include"
-                )?;
+                write!(f, "the location has backups of several stores, and {chosen:.8} is used; the others include")?;
                 for (store, time_ms) in others.into_iter().take(3) {
                     write!(f, " {store:.8} (until {}),", format_time(*time_ms))?;
                 }

@@ -8,6 +8,7 @@ mod faults;
 mod fixture;
 mod keyspaces;
 mod locations;
+mod reads;
 mod round_trips;
 mod rules;
 mod support;

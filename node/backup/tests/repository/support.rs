@@ -12,6 +12,7 @@ use annulus_types::key::Key;
 use annulus_types::keyspace::Settings;
 use annulus_types::keyspace_record::{Entry, KeyState, Origin, Row, Summary};
 use annulus_types::record::{Content, LIST_BYTES, Record};
+use annulus_types::ring::partition_of;
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 use futures_util::stream;
@@ -103,6 +104,8 @@ pub struct Store {
     pub id: &'static str,
     partitions: Vec<BTreeMap<Key, Content>>,
     changed: BTreeSet<Key>,
+    /// Whether keys have the partitions of a real store. The fixtures have other ones.
+    uses_ring: bool,
     /// The keyspaces, which are all in the last partition.
     pub keyspaces: Keyspaces,
     /// The keyspaces at the last point of the chain.
@@ -117,9 +120,14 @@ impl Store {
             id: "store",
             partitions: vec![BTreeMap::new(); partitions],
             changed: BTreeSet::new(),
+            uses_ring: false,
             keyspaces: Keyspaces::new(),
             archived: Keyspaces::new(),
         }
+    }
+
+    pub fn with_ring(partitions: usize) -> Self {
+        Self { uses_ring: true, ..Self::new(partitions) }
     }
 
     pub fn filled(partitions: usize, keys: u64, value_bytes: usize) -> Self {
@@ -244,6 +252,9 @@ impl Store {
     }
 
     fn partition(&self, key: &Key) -> usize {
+        if self.uses_ring {
+            return partition_of(key.bytes(), self.partitions.len() as u32).0 as usize;
+        }
         key.bytes().iter().map(|byte| usize::from(*byte)).sum::<usize>() % self.partitions.len()
     }
 
