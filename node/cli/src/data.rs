@@ -42,7 +42,7 @@ pub(crate) async fn put(put: Put) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes the raw value to stdout. Adds a missing final newline only on a terminal.
+/// Runs `annulus get`.
 pub(crate) async fn get(get: Get) -> Result<(), Failure> {
     let key = &*input::name(&get.key);
     let options = GetOptions { consistency: Some(get.consistency.into()), deadline: None };
@@ -57,9 +57,14 @@ pub(crate) async fn get(get: Get) -> Result<(), Failure> {
         let ttl = item.ttl.map(|ttl| format!(", expires in {}", span(ttl))).unwrap_or_default();
         eprintln!("version {}{ttl}", item.version);
     }
+    print_value(&item.value)
+}
+
+/// Writes a raw value to stdout. Adds a missing final newline only on a terminal.
+pub(crate) fn print_value(value: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    out.write_all(&item.value)?;
-    if out.is_terminal() && !item.value.ends_with(b"\n") {
+    out.write_all(value)?;
+    if out.is_terminal() && !value.ends_with(b"\n") {
         out.write_all(b"\n")?;
     }
     Ok(out.flush()?)
@@ -131,7 +136,8 @@ fn line(entry: &Entry, format: Format) -> String {
     output::name(&entry.key) + &value.unwrap_or_default()
 }
 
-fn absent(key: &[u8], argument: &OsStr) -> Failure {
+/// Returns the error for a key that does not exist. `argument` is the key as the user has written it.
+pub(crate) fn absent(key: &[u8], argument: &OsStr) -> Failure {
     let mut message = format!("not found: there is no key `{}`", output::name(key));
     if key != argument.as_bytes() {
         let literal = output::name(argument.as_bytes());

@@ -77,7 +77,7 @@ pub(crate) enum KubeCommand {
     Sidecars(Sidecars),
     /// Recover from the remaining replicas after a majority of volumes is permanently lost
     Recover(Recover),
-    /// Back up a store, and wait until the backup is complete
+    /// Back up a store, and wait until the backup is complete. `backup get` and `backup scan` read a backup
     Backup(Backup),
     /// List backups and their schedules
     Backups(Backups),
@@ -192,6 +192,8 @@ pub(crate) struct Report {
 #[derive(Debug, Args)]
 #[command(after_help = "Creates a StorageBackup, and prints its name. The retention of a schedule does not delete it.")]
 pub(crate) struct Backup {
+    #[command(subcommand)]
+    pub(crate) read: Option<crate::backup_args::ReadCommand>,
     #[command(flatten)]
     pub(crate) selection: ClusterName,
     /// Name of the StorageBackup [default: CLUSTER and a random suffix]

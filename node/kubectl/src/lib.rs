@@ -10,12 +10,13 @@
 //!  keyspaces      ──▶ a member
 //!  recover        ──▶ a member, because the operator never decides to lose data
 //!  backup, restore ─▶ a new StorageBackup or StorageCluster
+//!  backup get, scan ▶ a temporary pod, which has the Secrets and the volume of the backups
 //!  report         ◀── resources, logs and metrics
 //! ```
 //!
 //! # Invariants
 //!
-//! - No command changes a pod. Only the operator does.
+//! - No command changes the pod of a member. Only the operator does.
 //! - No command reads a Secret.
 //! - A token is sent only to a pod that has presented a member certificate.
 
@@ -25,7 +26,10 @@ mod access;
 mod archive;
 mod args;
 mod backup;
+mod backup_args;
 mod backup_overview;
+mod backup_pod;
+mod backup_read;
 mod check;
 mod checks;
 mod cluster;
@@ -71,6 +75,9 @@ pub async fn run(kube: Kube) -> Result<(), Failure> {
         KubeCommand::Resume(selection) => pause::run(&server, &selection, false).await,
         KubeCommand::Sidecars(selection) => sidecars::run(&server, &selection).await,
         KubeCommand::Recover(recover) => recover::run(&server, &recover).await,
+        KubeCommand::Backup(ref outer @ args::Backup { read: Some(ref command), .. }) => {
+            backup_read::run(&server, outer, command).await
+        }
         KubeCommand::Backup(arguments) => backup::create(&server, &arguments).await,
         KubeCommand::Backups(arguments) => backup::show(&server, &arguments).await,
         KubeCommand::Restore(arguments) => restore::run(&server, &arguments).await,

@@ -5,5 +5,6 @@ mod archive;
 mod faults;
 mod keyspaces;
 mod moments;
+mod reads;
 mod restores;
 mod scene;

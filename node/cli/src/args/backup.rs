@@ -19,6 +19,7 @@ Examples:
   annulus backup create s3://backups/shop --key-file backup.key
   annulus backup list s3://backups/shop --key-file backup.key
   annulus backup restore s3://backups/shop --key-file backup.key --time 2030-01-31T09:15:00Z
+  annulus backup get s3://backups/shop orders/17 --key-file backup.key --time 2030-01-31T09:15:00Z
 
 See docs/backups.md";
 
@@ -37,12 +38,19 @@ pub(crate) enum BackupCommand {
     List(Storage),
     /// Read backups completely, and check every hash and count
     Verify(VerifyBackup),
+    /// Print the value that a key has in a backup or at an archived time. This needs no store
+    Get(GetBackup),
+    /// List the keys of a backup or of an archived time, in order. This needs no store
+    Scan(ScanBackup),
     /// Restore a backup into an empty store, or one keyspace or some keys into a running store
     Restore(RestoreBackup),
     /// Remove the keys of an unfinished restore, so that the store is empty again
     CancelRestore(AdminConnect),
     /// Delete a backup, and the data that no other backup needs
     Delete(DeleteBackup),
+    /// Wait for a signal. This keeps a pod running while `kubectl annulus backup get` or `scan` reads in it
+    #[command(hide = true)]
+    Wait,
 }
 
 /// The place of the backups, and the output.
@@ -119,6 +127,66 @@ pub(crate) struct VerifyBackup {
     /// Only this backup [default: all backups and all archived changes]
     #[arg(long)]
     pub(crate) name: Option<String>,
+}
+
+const READ: &str = "\
+The output is that of `annulus get` and `annulus scan`. The time of the state that was read goes to stderr.
+
+Exit codes:
+  0  Success
+  1  The key or the keyspace did not exist at that time, or the storage rejected a request
+  2  Usage error, or there is no such backup or time
+  4  Storage unavailable
+  6  The backup is damaged";
+
+/// The state that `get` and `scan` read.
+#[derive(Debug, Args)]
+pub(crate) struct ReadBackup {
+    #[command(flatten)]
+    pub(crate) storage: Storage,
+    /// Read this backup [default: the newest backup or archived point]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Read the last backup or archived point at or before this time, such as 2030-01-31T09:15:00Z
+    #[arg(long, value_parser = input::time_ms, conflicts_with = "name")]
+    pub(crate) time: Option<u64>,
+    /// Use only the backups of the store whose id starts with this text, as `annulus backup list` shows it
+    #[arg(long = "store", value_name = "ID", conflicts_with = "name")]
+    pub(crate) store_id: Option<String>,
+    /// Read this keyspace of the etcd API, instead of the keys of /v1
+    #[arg(long, value_name = "NAME")]
+    pub(crate) keyspace: Option<Name>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = READ)]
+pub(crate) struct GetBackup {
+    #[command(flatten)]
+    pub(crate) read: ReadBackup,
+    /// Key, literal or percent-encoded as `scan` prints it
+    pub(crate) key: OsString,
+    /// Print details, such as the version, to stderr
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = READ)]
+pub(crate) struct ScanBackup {
+    #[command(flatten)]
+    pub(crate) read: ReadBackup,
+    /// Only keys with this prefix
+    #[arg(default_value = "", hide_default_value = true)]
+    pub(crate) prefix: OsString,
+    /// Also print the values
+    #[arg(long)]
+    pub(crate) values: bool,
+    /// Start at this key, or at the next key if it does not exist
+    #[arg(long, value_name = "KEY")]
+    pub(crate) start: Option<OsString>,
+    /// Maximum number of keys
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) limit: Option<u64>,
 }
 
 #[derive(Debug, Args)]

@@ -28,7 +28,8 @@ use crate::kube::{Kube, Plugin};
 use crate::sidecar;
 
 pub(crate) use backup::{
-    AdminConnect, Backup, BackupCommand, CreateBackup, DeleteBackup, RestoreBackup, Storage, VerifyBackup,
+    AdminConnect, Backup, BackupCommand, CreateBackup, DeleteBackup, GetBackup, ReadBackup, RestoreBackup, ScanBackup,
+    Storage, VerifyBackup,
 };
 pub(crate) use bulk::{Export, Import, Touch};
 pub(crate) use data::{Delete, Get, Put, Scan};

@@ -1,10 +1,10 @@
-//! `kube backup`, `kube backups` and `kube restore`.
+//! `kube backup` with its `get` and `scan`, `kube backups` and `kube restore`.
 
 use annulus_fake_kubernetes::Cluster;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::fixture::{Fake, with_stores};
+use super::fixture::{Fake, rejection, with_stores};
 
 /// Serves the store `demo` with a schedule and a backup, and a backup of a deleted store. A new resource gets `status`.
 async fn start(status: Value) -> (Fake, Cluster) {
@@ -83,4 +83,96 @@ async fn a_restored_store_has_the_original_spec_or_needs_authentication() {
     cluster.remove_json("storageclusters", "shop", "new").unwrap();
     assert_eq!(fake.run(&["restore", "new", "--backup", "unknown"]).await.0, 1);
     assert_eq!(fake.run(&["restore", "new", "--backup", "old", "--time", time]).await.0, 2);
+}
+
+/// Serves a schedule and a backup of a deleted store. The container of each new pod gets `state`.
+async fn start_reader(state: Value) -> (Fake, Cluster) {
+    let cluster = with_stores(&[]);
+    let destination = json!({
+        "url": "s3://b/demo", "credentialsSecret": "credentials", "encryptionSecret": "key", "serviceAccountName": "backups",
+        "caBundle": {"configMap": "company"}, "podLabels": {"team": "a"},
+    });
+    let status =
+        json!({"phase": "Completed", "backupName": "old-1", "image": "annulus:7", "imagePullSecrets": ["pull"]});
+    for (plural, name, destination, status) in [
+        ("storagebackupschedules", "nightly", destination, json!({})),
+        ("storagebackups", "old", json!({"volume": {"claimName": "disk"}}), status),
+    ] {
+        let (metadata, spec) =
+            (json!({"name": name, "namespace": "shop"}), json!({"cluster": "gone", "destination": destination}));
+        cluster.create_json(plural, json!({"metadata": metadata, "spec": spec, "status": status})).unwrap();
+    }
+    let operated = cluster.clone();
+    let fake = Fake::intercepting(&cluster, move |request| {
+        for pod in operated.list_json("pods", Some("shop")) {
+            let status = json!({"status": {"containerStatuses": [{"name": "backup", "state": state}]}});
+            operated.patch_json("pods", "shop", pod["metadata"]["name"].as_str().unwrap(), &status).unwrap();
+        }
+        request.path.ends_with("/exec").then(|| rejection(403, "exec is forbidden"))
+    });
+    (fake.await, cluster)
+}
+
+#[tokio::test]
+async fn a_read_runs_in_a_pod_with_the_secrets_of_the_destination() {
+    let (fake, cluster) = start_reader(json!({"running": {}})).await;
+    let (code, out, errors) = fake.run(&["backup", "get", "a/b", "--time", "2026-12-01T10:00:00Z"]).await;
+    assert!(code == 1 && out.is_empty() && errors.contains("pods/exec"), "{errors}");
+    let pod = created(&fake);
+    let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+    assert_eq!([&container["image"], &spec["imagePullSecrets"][0]["name"]], ["annulus:7", "pull"]);
+    assert_eq!(
+        [&container["envFrom"][0]["secretRef"]["name"], &spec["serviceAccountName"]],
+        ["credentials", "backups"]
+    );
+    assert_eq!(spec["volumes"][1]["secret"]["secretName"], "key");
+    assert_eq!(spec["volumes"][2]["projected"]["sources"][0]["configMap"]["name"], "company");
+    assert_eq!([&pod["metadata"]["labels"]["team"], &pod["metadata"]["ownerReferences"][0]["name"]], ["a", "nightly"]);
+    let exec = fake.received().into_iter().find(|it| it.path.ends_with("/exec")).unwrap();
+    assert!(exec.query.contains("command=a%2Fb") && exec.query.contains("2026-12-01T10"), "{}", exec.query);
+    assert!(fake.received().iter().all(|it| !it.path.contains("secrets")));
+
+    fake.run(&["backup", "scan", "--backup", "old", "--image", "annulus:8"]).await;
+    let container = &created(&fake)["spec"]["containers"][0];
+    assert_eq!(container["volumeMounts"][1], json!({"name": "backups", "mountPath": "/backups", "readOnly": true}));
+    assert_eq!(container["image"], "annulus:8");
+    assert!(cluster.list_json("pods", Some("shop")).is_empty(), "a pod remains");
+}
+
+#[tokio::test]
+async fn a_pod_that_cannot_start_is_explained_and_deleted() {
+    let missing = json!({"reason": "CreateContainerConfigError", "message": "secret \"credentials\" not found"});
+    for (state, expected_code, expected) in [
+        (json!({"terminated": {"exitCode": 2}}), 1, "annulus:7 can't read keys of a backup"),
+        (json!({"waiting": missing}), 1, "secret \"credentials\" not found"),
+        (json!({"waiting": {"reason": "ContainerCreating"}}), 4, "raise --timeout"),
+    ] {
+        let (fake, cluster) = start_reader(state).await;
+        let timeout = if expected_code == 4 { "1s" } else { "1m" };
+        let (code, _, errors) = fake.run(&["backup", "scan", "--timeout", timeout]).await;
+        assert!(code == expected_code && errors.contains(expected), "{errors}");
+        assert!(cluster.list_json("pods", Some("shop")).is_empty(), "a pod remains");
+    }
+}
+
+#[tokio::test]
+async fn an_ambiguous_read_creates_nothing() {
+    let (fake, cluster) = start(json!({"phase": "Completed"})).await;
+    let store = json!({"metadata": {"name": "scan", "namespace": "shop"}, "spec": {}, "status": {}});
+    cluster.create_json("storageclusters", store).unwrap();
+    for (arguments, expected) in [
+        (&["backup", "get", "k", "--cluster", "gone"][..], "--backup"),
+        (&["backup", "get", "k"], "--image"),
+        (&["backup", "get", "k", "--backup", "first", "--time", "2026-12-01T10:00:00Z"], "cannot be used with"),
+        (&["backup", "--schedule", "weekly", "get", "k"], "write the options after it"),
+        (&["backup", "scan"], "`backup -- scan`"),
+    ] {
+        let (code, _, errors) = fake.run(arguments).await;
+        assert!(code == 2 && errors.contains(expected), "{arguments:?}: {errors}");
+    }
+    assert!(fake.bodies(&Method::POST).is_empty());
+    assert_eq!(fake.run(&["backup", "--to", "s3://b/p", "--", "scan"]).await.0, 0);
+    assert_eq!(created(&fake)["spec"]["cluster"], "scan");
+    let (_, _, errors) = fake.run(&["backup", "-n", "shop", "get", "k"]).await;
+    assert!(errors.contains("--image"), "a global option may precede the subcommand: {errors}");
 }
