@@ -132,7 +132,8 @@ deletionProtection:
 aggregateRoles:
   enabled: true
 
-# The operator always serves /metrics on port 8080. serviceMonitor and alerts require the Prometheus operator.
+# The operator always serves /metrics on port 8080. serviceMonitor, podMonitor and alerts require the Prometheus
+# operator. See docs/monitoring.md.
 metrics:
   tls:
     # Name of a Secret with tls.crt, tls.key and ca.crt. If set, the port also accepts HTTPS, and the ServiceMonitor
@@ -145,8 +146,34 @@ metrics:
     interval: 30s
     # Extra labels, to match the serviceMonitorSelector of your Prometheus.
     labels: {}
+  # Creates PodMonitors, so that Prometheus scrapes the members of all stores on their client port.
+  podMonitor:
+    enabled: false
+    # Scrape interval.
+    interval: 30s
+    # Extra labels, to match the podMonitorSelector of your Prometheus.
+    labels: {}
+    # Stores that require TLS or credentials. Each gets its own PodMonitor in its namespace, which must exist. All other
+    # stores are scraped over plain HTTP.
+    #   - namespace: shop
+    #     name: demo
+    #     # Secret in that namespace whose key `token` has the right `metrics`. Omit it if the store is Open.
+    #     tokenSecret: prometheus-token
+    secureStores: []
+    # Relabelling of the members' samples, for example to drop metrics.
+    metricRelabelings: []
+  # Creates ConfigMaps with dashboards for the stores and the operator. The sidecar of Grafana's chart loads them.
+  dashboards:
+    enabled: false
+    # Namespace of the ConfigMaps. If empty, the release's namespace is used.
+    namespace: ""
+    # Extra labels. The ConfigMaps also have the label `grafana_dashboard: "1"`, unless you set another value here.
+    labels: {}
+    # Extra annotations, such as `grafana_folder: Annulus`.
+    annotations: {}
   # Creates a PrometheusRule with alerts about stores, the operator and sidecars. See docs/troubleshooting.md#alerts.
-  # AnnulusOperatorMissing, AnnulusMembersNotReady and AnnulusMembersLost use kube-state-metrics.
+  # AnnulusOperatorMissing, AnnulusMembersNotReady and AnnulusMembersLost use kube-state-metrics. The alerts about quotas
+  # and limits need podMonitor.
   alerts:
     enabled: false
     # Alert when a certificate expires within this number of hours. It must be less than a third of

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use annulus_crds::security;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
 };
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
@@ -44,6 +45,19 @@ const EVERYTHING: &[&str] = &[
     "injection.certificates.by=cert-manager",
     "metrics.serviceMonitor.enabled=true",
     "metrics.serviceMonitor.labels.release=prometheus",
+    "metrics.podMonitor.enabled=true",
+    "metrics.podMonitor.labels.release=prometheus",
+    "metrics.podMonitor.secureStores[0].namespace=team-a",
+    "metrics.podMonitor.secureStores[0].name=demo",
+    "metrics.podMonitor.secureStores[0].tokenSecret=token",
+    "metrics.podMonitor.secureStores[1].namespace=7",
+    "metrics.podMonitor.secureStores[1].name=open",
+    "metrics.podMonitor.metricRelabelings[0].action=labeldrop",
+    "metrics.podMonitor.metricRelabelings[0].regex=container",
+    "metrics.dashboards.enabled=true",
+    "metrics.dashboards.namespace=grafana",
+    "metrics.dashboards.labels.grafana_dashboard=2",
+    "metrics.dashboards.annotations.grafana_folder=2027",
     "metrics.alerts.enabled=true",
     "metrics.alerts.runbookUrl=https://docs.example/troubleshooting.md",
     "metrics.tls.secretName=metrics",
@@ -113,6 +127,7 @@ fn assert_valid_objects(documents: &[Value]) {
         match document["kind"].as_str().unwrap() {
             "ClusterRole" => assert_round_trips::<ClusterRole>(document),
             "ClusterRoleBinding" => assert_round_trips::<ClusterRoleBinding>(document),
+            "ConfigMap" => assert_round_trips::<ConfigMap>(document),
             "Deployment" => assert_round_trips::<Deployment>(document),
             "MutatingWebhookConfiguration" => assert_round_trips::<MutatingWebhookConfiguration>(document),
             "NetworkPolicy" => assert_round_trips::<NetworkPolicy>(document),
@@ -125,7 +140,9 @@ fn assert_valid_objects(documents: &[Value]) {
                 assert_round_trips::<ValidatingAdmissionPolicyBinding>(document);
             }
             "PodDisruptionBudget" => assert_round_trips::<PodDisruptionBudget>(document),
-            "PrometheusRule" | "ServiceMonitor" => assert_eq!(document["apiVersion"], "monitoring.coreos.com/v1"),
+            "PodMonitor" | "PrometheusRule" | "ServiceMonitor" => {
+                assert_eq!(document["apiVersion"], "monitoring.coreos.com/v1")
+            }
             "Certificate" | "Issuer" => assert_eq!(document["apiVersion"], "cert-manager.io/v1"),
             kind => panic!("unexpected kind {kind}"),
         }
@@ -345,6 +362,10 @@ fn invalid_values_are_rejected() {
         "injection.failurePolicy=Maybe",
         "injection.cpuLimit=much",
         "imagePullSecrets[0].nam=registry",
+        "metrics.podMonitor.interval=often",
+        "metrics.podMonitor.secureStores[0].name=demo",
+        "metrics.podMonitor.secureStores[0].namespace=a,metrics.podMonitor.secureStores[0].name=.*",
+        "metrics.dashboards.namespace=Grafana",
         "metrics.alerts.runbookUrl=docs/troubleshooting.md",
         "metrics.alerts.runbookUrl=https://docs.example/troubleshooting.md#alerts",
     ] {
@@ -360,8 +381,8 @@ fn invalid_values_are_rejected() {
 /// Copies the operator's chart and replaces its values.yaml.
 fn with_defaults(name: &str, values: &str) -> PathBuf {
     let (from, to) = (chart("annulus-operator"), Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
-    std::fs::create_dir_all(to.join("templates")).unwrap();
-    for folder in [from.clone(), from.join("templates")] {
+    for folder in [from.clone(), from.join("templates"), from.join("dashboards")] {
+        std::fs::create_dir_all(to.join(folder.strip_prefix(&from).unwrap())).unwrap();
         for file in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file())
         {
             std::fs::copy(&file, to.join(file.strip_prefix(&from).unwrap())).unwrap();
@@ -551,4 +572,66 @@ fn the_runbook_url_is_optional_and_works_with_reused_values() {
     assert_eq!(upgrade(enabled), without_url);
     let with_url = upgrade(url);
     assert_eq!(alerts(&with_url)[0]["annotations"]["runbook_url"], "https://docs.example/a%20b#annulusnotavailable");
+}
+
+#[test]
+fn monitoring_is_off_by_default_and_can_be_enabled_with_reused_values() {
+    let is_monitoring = |document: &&Value| document["kind"] == "PodMonitor" || document["kind"] == "ConfigMap";
+    assert_eq!(rendered(&[]).iter().filter(is_monitoring).count(), 0);
+    let enabled = "metrics.podMonitor.enabled=true,metrics.dashboards.enabled=true";
+    let expected = rendered(&[enabled]);
+    assert_eq!(expected.iter().filter(is_monitoring).count(), 3);
+    let older = with_defaults("without-monitoring", "metrics: {serviceMonitor: {enabled: false, interval: 30s}}");
+    assert_eq!(documents(&template(&older, &["--namespace", "annulus-system", "--set", enabled]), enabled), expected);
+}
+
+#[test]
+fn a_secure_store_has_its_own_pod_monitor_beside_its_ca() {
+    let documents = rendered(EVERYTHING);
+    let monitor = |namespace: &str| {
+        let found = of_kind(&documents, "PodMonitor").find(|it| it["metadata"]["namespace"] == namespace);
+        let found = found.expect(namespace);
+        assert_eq!(found["metadata"]["labels"]["release"], "prometheus");
+        let endpoint = &found["spec"]["podMetricsEndpoints"][0];
+        assert_eq!(endpoint["metricRelabelings"], json!([{"action": "labeldrop", "regex": "container"}]));
+        (&found["spec"], endpoint)
+    };
+    let (spec, endpoint) = monitor("team-a");
+    assert_eq!(spec["selector"]["matchLabels"]["app.kubernetes.io/instance"], "demo");
+    assert_eq!(endpoint["tlsConfig"]["serverName"], security::member_name("demo", "team-a"));
+    let ca = json!({"name": security::ca_config_map("demo", "team-a", "team-a"), "key": security::CA_KEY});
+    assert_eq!(endpoint["tlsConfig"]["ca"]["configMap"], ca);
+    assert_eq!(endpoint["authorization"]["credentials"], json!({"name": "token", "key": security::TOKEN_KEY}));
+    assert!(monitor("7").1["authorization"].is_null());
+
+    let (spec, endpoint) = monitor("annulus-system");
+    assert_eq!(spec["namespaceSelector"], json!({"matchNames": ["team-a", "team-b"]}));
+    assert_eq!(endpoint["relabelings"].as_array().unwrap().last().unwrap()["regex"], "team-a/demo|7/open");
+}
+
+#[test]
+fn a_store_that_is_listed_twice_is_rejected() {
+    let stores = r#"metrics.podMonitor={"enabled": true, "secureStores": [STORE, STORE]}"#;
+    let stores = stores.replace("STORE", r#"{"namespace": "a", "name": "b"}"#);
+    let output = template(&chart("annulus-operator"), &["--set-json", &stores]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("lists a/b twice"));
+}
+
+#[test]
+fn dashboards_reach_the_sidecar_of_grafana_unchanged() {
+    for (values, namespace, label) in
+        [(&["metrics.dashboards.enabled=true"][..], "annulus-system", "1"), (EVERYTHING, "grafana", "2")]
+    {
+        let documents = rendered(values);
+        assert_eq!(of_kind(&documents, "ConfigMap").count(), 2);
+        for map in of_kind(&documents, "ConfigMap") {
+            assert_eq!(map["metadata"]["namespace"], namespace);
+            assert_eq!(map["metadata"]["labels"]["grafana_dashboard"], label);
+            let (name, content) = map["data"].as_object().unwrap().iter().next().unwrap();
+            let file = chart("annulus-operator").join("dashboards").join(name);
+            assert_eq!(*content, std::fs::read_to_string(file).unwrap());
+            // `kubectl apply` copies the object to an annotation of at most 256 KiB.
+            assert!(map.to_string().len() < 200 * 1024, "{name}");
+        }
+    }
 }

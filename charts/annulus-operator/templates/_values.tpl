@@ -92,6 +92,17 @@ metrics:
     enabled: false
     interval: 30s
     labels: {}
+  podMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+    secureStores: []
+    metricRelabelings: []
+  dashboards:
+    enabled: false
+    namespace: ""
+    labels: {}
+    annotations: {}
   alerts:
     enabled: false
     certificateExpiryHours: 336

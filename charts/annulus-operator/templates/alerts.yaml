@@ -37,6 +37,14 @@ spec:
       annotations:
         summary: {{ "A disk of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is nearly full" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusDiskPressure" "The disk is more than 80% full. When it is full, writes fail with 507, but deletes still work. Increase `spec.storage.size` or delete keys. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to find the member.") | nindent 8 }}
+    - alert: AnnulusVolumesCannotGrow
+      expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="VolumesCanGrow"}) == 0
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "The volumes of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} can't grow automatically" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusVolumesCannotGrow" "They have reached spec.storage.autoGrow.maxSize, their storage class can't expand them, or an expansion is stuck. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     - alert: AnnulusDegraded
       expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="Degraded"}) == 1
       for: 15m
@@ -182,6 +190,32 @@ spec:
       annotations:
         summary: {{ "StorageKeyspace {{ $labels.namespace }}/{{ $labels.keyspace }} has not been ready for 30 minutes" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusKeyspaceNotReady" "Its spec is not in effect, or its certificate can't be renewed. Run `kubectl describe storagekeyspace {{ $labels.keyspace }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
+    # The next three rules use the labels of the PodMonitors. Every member reports the same use of a quota.
+    - alert: AnnulusQuotaNearlyFull
+      expr: max by (namespace, cluster, prefix, resource) (annulus_quota_used / (annulus_quota_limit > 0)) >= 0.8
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "The prefix {{ $labels.prefix | printf `%q` }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.resource }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusQuotaNearlyFull" "When the quota is used up, writes under the prefix fail with 507, but reads and deletes still work. Delete keys, or raise the quota in its StorageAccess. Run `kubectl annulus usage {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see what uses the space.") | nindent 8 }}
+    # `for` is longer than the range, so a single burst does not fire the alert.
+    - alert: AnnulusRequestsLimited
+      expr: sum by (namespace, cluster, limit) (rate(annulus_limit_rejections_total[5m])) > 0
+      for: 10m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} keeps rejecting requests that exceed a limit on {{ $labels.limit }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusRequestsLimited" "Slow the client down, delete keys, or raise the limit in its StorageAccess. Run `kubectl annulus {{ if eq $labels.limit `requests` }}top{{ else }}usage{{ end }} {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to find the client or the prefix.") | nindent 8 }}
+    - alert: AnnulusMembersNotScraped
+      expr: max by (namespace, cluster) (up{job="annulus"}) == 0 and on (namespace, cluster) (annulus_operator_cluster_condition{condition="Available"} == 1)
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "Prometheus can't scrape any member of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusMembersNotScraped" "The store is available, but its dashboard is incomplete, and the alerts about its quotas can't fire. If it requires TLS or credentials, add it to the chart value metrics.podMonitor.secureStores. The list of targets in Prometheus shows the error.") | nindent 8 }}
     # The rules below also work without an operator. They need kube-state-metrics.
     - alert: AnnulusOperatorMissing
       expr: absent(up{job={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} == 1) and on () absent(kube_deployment_status_replicas_available{deployment={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} > 0)
