@@ -41,7 +41,7 @@ use lanes::{Job, JobResult, Lane};
 use programs::Program;
 use report::Report;
 use selection::Selection;
-use steps::{BUILD_DRIVER, BUILD_RELEASED, Kind, SCENARIOS, SEPARATE_CHECKS, Seeds, Step};
+use steps::{BUILD_RELEASED, Kind, SEPARATE_CHECKS, Seeds, Step};
 
 /// The environment variable that sets the number of seeds in simulations.
 const SEEDS: &str = "ANNULUS_SEEDS";
@@ -124,13 +124,11 @@ impl Run {
         let programs = self.build(&rest)?;
         let needs_release = programs.is_some() && rest.iter().any(|step| step.kind == Kind::Upgrade);
         let has_release = needs_release && self.run_alone(self.job("build-released", BUILD_RELEASED));
-        let needs_driver = programs.is_some() && rest.iter().any(|step| step.name == SCENARIOS);
-        let has_driver = needs_driver && self.run_alone(self.job("build-driver", BUILD_DRIVER));
         // Skip the steps that need a failed build.
         rest.retain(|step| {
-            let can_run = match step.kind {
-                Kind::Upgrade => has_release,
-                _ if step.name == SCENARIOS => has_driver,
+            let can_run = match (step.kind, step.build) {
+                (Kind::Upgrade, _) => has_release,
+                (_, Some(build)) => programs.is_some() && self.run_alone(self.job(build.name, build.command)),
                 _ => programs.is_some() || !step.compiles(),
             };
             if !can_run {

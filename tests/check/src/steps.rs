@@ -16,6 +16,8 @@ pub(crate) struct Step {
     pub(crate) seeds: Option<Seeds>,
     pub(crate) needs: &'static [Tool],
     pub(crate) kind: Kind,
+    /// Programs that the step needs in addition to `annulus`.
+    pub(crate) build: Option<Build>,
     pub(crate) lane: Lane,
     /// Only for long suites. `--changed` runs them only if these have changed.
     pub(crate) inputs: Option<Inputs>,
@@ -54,6 +56,13 @@ pub(crate) enum Kind {
     Client,
 }
 
+/// A command that runs before the lanes start. Its step does not run if it fails.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Build {
+    pub(crate) name: &'static str,
+    pub(crate) command: &'static str,
+}
+
 /// Number of random seeds that a simulation runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seeds {
@@ -71,6 +80,7 @@ const CHECK: Step = Step {
     seeds: None,
     needs: &[],
     kind: Kind::Check,
+    build: None,
     lane: Lane::Background,
     inputs: None,
 };
@@ -112,10 +122,6 @@ const KSTATUS: &str = "tests/kstatus";
 /// Builds the last release as `released/annulus` in the target folder.
 pub(crate) const BUILD_RELEASED: &str = "tests/compatibility/released binary";
 
-/// The step that needs the Rust driver of the client scenarios, and the command that builds it.
-pub(crate) const SCENARIOS: &str = "scenarios";
-pub(crate) const BUILD_DRIVER: &str = "cargo build --profile test --example driver";
-
 /// Every check, in the order in which they start.
 pub(crate) const STEPS: &[Step] = &[
     Step { name: "fmt", command: "cargo fmt --all --check", needs: &[Tool::Rustfmt], lane: Lane::First, ..CHECK },
@@ -145,10 +151,11 @@ pub(crate) const STEPS: &[Step] = &[
     // Without the result cache, because the tests depend on the stores that they start.
     Step { name: "go", command: "go test -count=1 ./...", folder: GO, needs: &[Tool::Go], ..CLIENT },
     Step {
-        name: SCENARIOS,
+        name: "scenarios",
         command: "python3 -m unittest",
         folder: "tests/clients",
         needs: &[Tool::Python, Tool::Node, Tool::Go, Tool::Openssl],
+        build: Some(Build { name: "build-driver", command: "cargo build --profile test --example driver" }),
         inputs: Some(Inputs { package: "annulus", paths: &["node/clients", "tests/clients"] }),
         ..CLIENT
     },
@@ -158,6 +165,28 @@ pub(crate) const STEPS: &[Step] = &[
         folder: "tests/browser",
         needs: &[Tool::Python, Tool::Chromium, Tool::Nginx],
         inputs: Some(Inputs { package: "annulus", paths: &["tests/browser", "tests/clients"] }),
+        ..CLIENT
+    },
+    Step {
+        name: "monitoring",
+        command: "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc python3 -m unittest",
+        folder: "tests/monitoring",
+        needs: &[Tool::Python, Tool::Helm, Tool::Openssl, Tool::Prometheus, Tool::Promtool, Tool::Namespaces],
+        build: Some(Build {
+            name: "build-operator",
+            command: "cargo build --profile test --example api_server --bin annulus-operator",
+        }),
+        inputs: Some(Inputs {
+            package: "annulus",
+            paths: &[
+                "charts",
+                "docs/metrics.md",
+                "operator",
+                "tests/clients",
+                "tests/fake-kubernetes",
+                "tests/monitoring",
+            ],
+        }),
         ..CLIENT
     },
     Step {
@@ -220,6 +249,12 @@ pub(crate) const STEPS: &[Step] = &[
         needs: &[Tool::Helm],
         ..CHECK
     },
+    Step {
+        name: "dashboards",
+        command: "python3 charts/dashboards/dashboards.py --check",
+        needs: &[Tool::Python],
+        ..CHECK
+    },
     Step { name: "chart-tests", command: "cargo test --test charts", needs: &[Tool::Helm], kind: Kind::Tests, ..CHECK },
     Step {
         name: "doc",
@@ -233,16 +268,21 @@ pub(crate) const STEPS: &[Step] = &[
         needs: &[Tool::Shellcheck],
         ..CHECK
     },
-    Step { name: "ruff", command: "ruff check --quiet --no-cache tests node/clients", needs: &[Tool::Ruff], ..CHECK },
+    Step {
+        name: "ruff",
+        command: "ruff check --quiet --no-cache charts tests node/clients",
+        needs: &[Tool::Ruff],
+        ..CHECK
+    },
     Step {
         name: "ruff-format",
-        command: "ruff format --check --no-cache node/clients tests/browser tests/clients",
+        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/monitoring",
         needs: &[Tool::Ruff],
         ..CHECK
     },
     Step {
         name: "mypy",
-        command: "mypy --strict --cache-dir=/dev/null --no-error-summary tests",
+        command: "mypy --strict --cache-dir=/dev/null --no-error-summary charts tests",
         needs: &[Tool::Mypy],
         ..CHECK
     },
@@ -255,6 +295,19 @@ pub(crate) const STEPS: &[Step] = &[
     },
     // ESLint, and the type checker of TypeScript.
     Step { name: "eslint", command: "npm run lint", folder: JAVASCRIPT, needs: &[Tool::Eslint], ..CHECK },
+    Step {
+        name: "console-eslint",
+        command: "npm --prefix node/clients/javascript exec --no -- \
+                  eslint --config node/console/eslint.config.mjs node/console",
+        needs: &[Tool::Eslint],
+        ..CHECK
+    },
+    Step {
+        name: "console-types",
+        command: "npm --prefix node/clients/javascript exec --no -- tsc --project node/console",
+        needs: &[Tool::Eslint],
+        ..CHECK
+    },
     Step {
         name: "gofmt",
         command: "gofmt -d node/clients/go tests/etcd tests/kstatus",
@@ -383,7 +436,17 @@ mod tests {
     #[test]
     fn lists_the_steps_that_need_no_build() {
         let quick: Vec<&str> = STEPS.iter().filter(|step| !step.compiles()).map(|step| step.name).collect();
-        let clients = ["mypy-client", "eslint", "gofmt", "go-vet", "staticcheck", "kstatus", "kstatus-lint"];
+        let clients = [
+            "mypy-client",
+            "eslint",
+            "console-eslint",
+            "console-types",
+            "gofmt",
+            "go-vet",
+            "staticcheck",
+            "kstatus",
+            "kstatus-lint",
+        ];
         assert_eq!(
             quick,
             [
@@ -393,6 +456,7 @@ mod tests {
                     "client-api-tests",
                     "deny",
                     "charts",
+                    "dashboards",
                     "shellcheck",
                     "ruff",
                     "ruff-format",

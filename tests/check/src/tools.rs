@@ -21,6 +21,10 @@ pub(crate) enum Tool {
     Nginx,
     Maven,
     Protoc,
+    Prometheus,
+    Promtool,
+    /// The right to create namespaces of Linux, and the program `ip`.
+    Namespaces,
     /// The commit of the last release. A shallow clone or a source archive lacks it.
     History,
 }
@@ -45,6 +49,9 @@ impl Tool {
             Tool::Nginx => "nginx",
             Tool::Maven => "Maven",
             Tool::Protoc => "protoc",
+            Tool::Prometheus => "Prometheus",
+            Tool::Promtool => "promtool",
+            Tool::Namespaces => "iproute2 with user namespaces",
             Tool::History => "the git history",
         }
     }
@@ -70,6 +77,9 @@ impl Tool {
             Tool::Nginx => "nginx -v",
             Tool::Maven => "mvn --version",
             Tool::Protoc => "protoc --descriptor_set_out=/dev/null google/protobuf/descriptor.proto",
+            Tool::Prometheus => "prometheus --version",
+            Tool::Promtool => "promtool --version",
+            Tool::Namespaces => "unshare --map-root-user --net --mount --pid --fork --mount-proc ip link set lo up",
             Tool::History => "tests/compatibility/released commit",
         }
     }
@@ -94,6 +104,8 @@ impl Tool {
             Tool::Nginx => "apt install nginx-light; PATH=$PATH:/usr/sbin",
             Tool::Maven => "apt install maven default-jdk-headless",
             Tool::Protoc => "apt install protobuf-compiler libprotobuf-dev",
+            Tool::Prometheus | Tool::Promtool => "apt install prometheus",
+            Tool::Namespaces => "apt install iproute2 util-linux mount",
             Tool::History => "git fetch --unshallow",
         }
     }

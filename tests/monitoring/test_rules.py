@@ -1,0 +1,177 @@
+"""Checks the alerts with promtool, in simulated time: each one is quiet before its fault and during its delay, and then fires."""
+
+import json
+import tempfile
+import unittest
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from commands import Json, run
+from helm_chart import NAMESPACE, RELEASE, Chart
+from metrics_page import documented
+
+HEALTHY_MINUTES = 30
+FAULT_MINUTES = 70
+HOUR = 3600
+STORE = {"namespace": "shop", "cluster": "demo"}
+SCHEDULE = {**STORE, "schedule": "nightly"}
+KEYSPACE = {"namespace": "shop", "keyspace": "config"}
+QUOTA = {**STORE, "prefix": "orders/", "resource": "bytes"}
+
+
+@dataclass
+class Series:
+    """The value before and during the fault. `None` is absent. A counter grows by its value each minute."""
+
+    name: str
+    labels: dict[str, str]
+    healthy: float | None
+    faulty: float | None
+    # Minutes after which the series is healthy again.
+    fault_minutes: int = FAULT_MINUTES
+
+    def json(self) -> Json:
+        rest = FAULT_MINUTES - self.fault_minutes
+        values = [self.healthy] * HEALTHY_MINUTES + [self.faulty] * self.fault_minutes + [self.healthy] * rest
+        if self.name.endswith(("_total", "_bucket")):
+            values = [sum(value or 0 for value in values[: index + 1]) for index in range(len(values))]
+        labels = ",".join(f'{name}="{value}"' for name, value in self.labels.items())
+        return {"series": f"{self.name}{{{labels}}}", "values": " ".join("stale" if value is None else str(value) for value in values)}
+
+
+@dataclass
+class Case:
+    """The alert fires this number of minutes after the start of the fault, with these labels. With `None`, it never fires."""
+
+    alert: str
+    minutes: int | None
+    series: list[Series]
+    labels: dict[str, str] = field(default_factory=lambda: STORE)
+
+    def json(self) -> Json:
+        firing = f'ALERTS{{alertname="{self.alert}", alertstate="firing"}}'
+        labels = "{" + ",".join(f'{name}="{value}"' for name, value in self.labels.items()) + "}"
+        quiet_until = HEALTHY_MINUTES + (FAULT_MINUTES if self.minutes is None else self.minutes) - 1
+        checks: list[Json] = [{"expr": f"count_over_time({firing}[1d])", "eval_time": f"{quiet_until}m", "exp_samples": []}]
+        if self.minutes is not None:
+            query = f"sum without (alertname, alertstate, severity) ({firing})"
+            checks.append({"expr": query, "eval_time": f"{quiet_until + 1}m", "exp_samples": [{"labels": labels, "value": 1}]})
+        return {"name": self.alert, "interval": "1m", "input_series": [it.json() for it in self.series], "promql_expr_test": checks}
+
+
+def operator(name: str, healthy: float | None, faulty: float | None, labels: dict[str, str] = STORE) -> Series:
+    return Series(f"annulus_operator_{name}", labels, healthy, faulty)
+
+
+def condition(name: str, healthy: int, faulty: int) -> Series:
+    return operator("cluster_condition", healthy, faulty, {**STORE, "condition": name})
+
+
+def quota(used: int, limit: int) -> list[Series]:
+    """Two members report the quota."""
+    values = {"annulus_quota_used": (0, used), "annulus_quota_limit": (limit, limit)}
+    return [Series(name, {**QUOTA, "pod": pod}, *pair) for name, pair in values.items() for pod in "ab"]
+
+
+def rejections(minutes: int) -> list[Series]:
+    return [Series("annulus_limit_rejections_total", {**STORE, "limit": "keys"}, 0, 100, minutes)]
+
+
+def member_up(pod: str, faulty: int) -> Series:
+    return Series("up", {**STORE, "job": "annulus", "pod": pod}, 1, faulty)
+
+
+FAULT_TIME = HEALTHY_MINUTES * 60
+DAMAGE = {**STORE, "member": "demo-a", "partition": "7"}
+UNREPAIRED = operator("cluster_damage_timestamp_seconds", None, FAULT_TIME, {**DAMAGE, "repaired": "false"})
+REPAIRED = operator("cluster_damage_timestamp_seconds", None, FAULT_TIME, {**DAMAGE, "repaired": "true"})
+DISPUTE = {**STORE, "partition": "7", "members": "demo-a demo-b"}
+LAST_CHECK = operator("cluster_last_check_timestamp_seconds", 0, 0)
+OVERDUE = operator("cluster_check_overdue_timestamp_seconds", FAULT_TIME - 1, FAULT_TIME - 1)
+GATE = {**STORE, "gate": "NodeDown"}
+SLOW_ROUNDS = [
+    operator("reconcile_duration_seconds_bucket", 1, faulty, {"le": bound}) for bound, faulty in {"20": 0, "40": 100, "+Inf": 100}.items()
+]
+OPERATOR_DOWN = Series("up", {"job": RELEASE, "namespace": NAMESPACE}, 1, 0)
+DEPLOYMENT = {"deployment": RELEASE, "namespace": NAMESPACE}
+OWNER = {"namespace": "shop", "pod": "demo-a", "owner_kind": "StorageCluster", "owner_name": "demo"}
+NOT_READY = Series("kube_pod_status_ready", {"namespace": "shop", "pod": "demo-a", "condition": "true"}, 1, 0)
+BUDGET = {"namespace": "shop", "poddisruptionbudget": "demo"}
+PODS_GONE = [
+    Series("kube_pod_owner", OWNER, 1, None),
+    Series("kube_poddisruptionbudget_status_current_healthy", BUDGET, 3, 0),
+    Series("kube_poddisruptionbudget_status_desired_healthy", BUDGET, 2, 2),
+]
+
+CASES = [
+    Case("AnnulusNotAvailable", 2, [condition("Available", 1, 0)]),
+    Case("AnnulusQuorumAtRisk", 5, [condition("QuorumAtRisk", 0, 1)]),
+    Case("AnnulusQuorumAtRisk", None, [condition("QuorumAtRisk", 0, 1), operator("cluster_rolled_total", 0, 1)]),
+    Case("AnnulusDiskPressure", 5, [condition("DiskPressure", 0, 1)]),
+    Case("AnnulusVolumesCannotGrow", 15, [condition("VolumesCanGrow", 1, 0)]),
+    Case("AnnulusDegraded", 15, [condition("Degraded", 0, 1)]),
+    Case("AnnulusDamageNotRepaired", 15, [UNREPAIRED], DAMAGE),
+    Case("AnnulusDamageNotRepaired", None, [REPAIRED]),
+    Case("AnnulusDamageFound", 1, [REPAIRED], {**STORE, "member": "demo-a"}),
+    Case("AnnulusPartitionDisputed", 1, [operator("cluster_disputed_partition", None, 1, DISPUTE)], DISPUTE),
+    Case("AnnulusCheckOverdue", 60, [LAST_CHECK, OVERDUE]),
+    Case("AnnulusCheckOverdue", None, [LAST_CHECK]),
+    Case("AnnulusNeedsHelp", 10, [operator("cluster_waits", None, 1, GATE)], GATE),
+    Case("AnnulusReconcileFailing", 10, [operator("reconcile_errors_total", 0, 3)]),
+    Case("AnnulusReconcileSlow", 15, SLOW_ROUNDS, {}),
+    Case("AnnulusSidecarsOutdated", 60, [operator("sidecars_outdated", 0, 2)]),
+    Case("AnnulusInjectionFailing", 10, [operator("injections_total", 0, 1, {"outcome": "failed"})], {}),
+    Case("AnnulusSidecarsMissing", 10, [operator("sidecars_missing", 0, 1)]),
+    Case("AnnulusCertificateExpiring", 10, [operator("cluster_certificate_expiry_timestamp_seconds", 340 * HOUR, 330 * HOUR)]),
+    Case("AnnulusSecurityNotReady", 30, [condition("SecurityReady", 1, 0)]),
+    Case("AnnulusBackupTooOld", 5, [operator("backup_due_timestamp_seconds", -HOUR, -2 * HOUR, SCHEDULE)], SCHEDULE),
+    Case("AnnulusArchivingDown", 10, [operator("backup_archiving", 1, 0, SCHEDULE)], SCHEDULE),
+    Case("AnnulusBackupsUnverified", 5, [operator("backup_verified", 1, 0, SCHEDULE)], SCHEDULE),
+    Case(
+        "AnnulusKeyspaceNearlyFull",
+        5,
+        [operator("keyspace_bytes", 79, 80, KEYSPACE), operator("keyspace_quota_bytes", 100, 100, KEYSPACE)],
+        KEYSPACE,
+    ),
+    Case("AnnulusKeyspaceNotReady", 30, [operator("keyspace_ready", 1, 0, KEYSPACE)], KEYSPACE),
+    Case("AnnulusQuotaNearlyFull", 5, quota(80, 100), QUOTA),
+    Case("AnnulusQuotaNearlyFull", None, quota(79, 100)),
+    # A quota of 0 forbids writes on purpose.
+    Case("AnnulusQuotaNearlyFull", None, quota(1, 0)),
+    Case("AnnulusRequestsLimited", 10, rejections(FAULT_MINUTES), {**STORE, "limit": "keys"}),
+    Case("AnnulusRequestsLimited", None, rejections(2)),
+    Case("AnnulusMembersNotScraped", 15, [member_up("a", 0), member_up("b", 0), condition("Available", 1, 1)]),
+    Case("AnnulusMembersNotScraped", None, [member_up("a", 0), member_up("b", 1), condition("Available", 1, 1)]),
+    Case("AnnulusMembersNotScraped", None, [member_up("a", 0), member_up("b", 0), condition("Available", 1, 0)]),
+    Case("AnnulusOperatorMissing", 10, [OPERATOR_DOWN], {}),
+    Case("AnnulusOperatorMissing", None, [OPERATOR_DOWN, Series("kube_deployment_status_replicas_available", DEPLOYMENT, 1, 1)]),
+    Case("AnnulusMembersNotReady", 15, [NOT_READY, Series("kube_pod_owner", OWNER, 1, 1)]),
+    Case("AnnulusMembersLost", 5, PODS_GONE, {**STORE, **BUDGET}),
+    Case("AnnulusMembersLost", None, [*PODS_GONE, condition("Available", 1, 1)]),
+]
+
+
+class Rules(unittest.TestCase):
+    chart: Chart
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.chart = Chart({"metrics": {"alerts": {"enabled": True}}})
+
+    def test_every_alert_has_a_case_in_which_it_fires(self) -> None:
+        self.assertEqual({case.alert for case in CASES if case.minutes is not None}, {rule["alert"] for rule in self.chart.alerts})
+
+    def test_the_cases_have_the_labels_of_the_real_metrics(self) -> None:
+        known = documented()
+        for series in (series for case in CASES for series in case.series if series.name.startswith("annulus_")):
+            of_target = set() if series.name in known["Operator"] else {"namespace", "cluster", "pod"}
+            self.assertEqual(series.labels.keys() - of_target, (known["Members"] | known["Operator"])[series.name], series.name)
+
+    def test_alerts_fire_after_their_delay(self) -> None:
+        with tempfile.TemporaryDirectory(prefix="annulus-") as name:
+            folder = Path(name)
+            (folder / "rules.json").write_text(json.dumps(self.chart.only("PrometheusRule")["spec"]))
+            run("promtool", "check", "rules", "--lint-fatal", folder / "rules.json")
+            tests = {"rule_files": ["rules.json"], "evaluation_interval": "1m", "tests": [case.json() for case in CASES]}
+            (folder / "tests.json").write_text(json.dumps(tests))
+            self.assertIn("SUCCESS", run("promtool", "test", "rules", folder / "tests.json").decode())
