@@ -19,7 +19,7 @@ mod verify;
 
 pub use audit::{AuditIndex, AuditRules, MAX_AUDITED_PREFIXES};
 pub use keyspace::{FullPolicy, KEYSPACE_USER_PREFIX, KeyspaceRule, KeyspaceRules};
-pub use limits::{LimitIndex, LimitRule, LimitRules, MAX_QUOTA_PREFIXES, Quota};
+pub use limits::{LimitIndex, LimitRule, LimitRules, MAX_QUOTA_PREFIX_BYTES, MAX_QUOTA_PREFIXES, Quota};
 pub use policy::{Invalid, Jwk, MAX_POLICY_BYTES, MIN_TOKEN_BYTES, Policy, ServiceAccounts, Token, VersionedPolicy};
 pub use rights::{Rights, RuleIndex};
 pub use rule::{Can, Grant, Rule, Subject, check_user_name};

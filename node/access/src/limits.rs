@@ -12,6 +12,8 @@ use crate::rule::{Subject, check_prefix, validate_subjects};
 
 /// Largest number of different prefixes with a quota. Members count the keys under each of them.
 pub const MAX_QUOTA_PREFIXES: usize = 1024;
+/// Largest sum of the bytes of these prefixes. Each partition keeps them in memory.
+pub const MAX_QUOTA_PREFIX_BYTES: usize = 32 * 1024;
 
 /// Rules by their names. A rule in [`Policy::rules`](crate::Policy::rules) with the same name is another part of the same rule.
 pub type LimitRules = BTreeMap<String, LimitRule>;
@@ -91,6 +93,12 @@ pub(crate) fn validate(rules: &LimitRules) -> Result<(), Invalid> {
         let count = prefixes.len();
         return Err(Invalid(format!(
             "{count} prefixes have a quota, and the limit is {MAX_QUOTA_PREFIXES}; use fewer and shorter prefixes"
+        )));
+    }
+    let bytes: usize = prefixes.iter().map(|prefix| prefix.len()).sum();
+    if bytes > MAX_QUOTA_PREFIX_BYTES {
+        return Err(Invalid(format!(
+            "the prefixes with a quota have {bytes} bytes together, and the limit is {MAX_QUOTA_PREFIX_BYTES}; use shorter ones"
         )));
     }
     Ok(())

@@ -35,6 +35,14 @@ fn invalid_limits_are_rejected() {
     assert_eq!(check(rule(&[], None, &quotas(MAX_QUOTA_PREFIXES))), None);
     for (rule, reason) in [
         (rule(&[], None, &quotas(MAX_QUOTA_PREFIXES + 1)), "the limit is 1024"),
+        (
+            rule(
+                &[],
+                None,
+                &Vec::from_iter((1000..1033).map(|bytes| Quota::new(format!("{bytes:1000}"), Some(0), None))),
+            ),
+            "32768",
+        ),
         (rule(&["alice"], Some(0), &[]), "at least 1"),
         (rule(&[], Some(1), &[]), "needs a subject"),
         (rule(&["alice"], None, &[]), "or have a quota"),
