@@ -518,17 +518,20 @@ impl Admin {
         self.replace_policy(policy).await
     }
 
-    /// Like [`Admin::policy`], but includes the rules for keyspaces.
+    /// Like [`Admin::policy`], but includes the rules for keyspaces, the limits and the audited prefixes.
     pub async fn full_policy(&self) -> Result<FullPolicy> {
         let path = Route::AdminPolicy.path();
-        match self.get_json(&format!("{path}?keyspace_rules=true")).await {
-            // The member's release has no keyspaces.
-            Err(Error::Refused(problem)) if problem.is(Kind::UnknownParameter) => self.get_json(path).await,
-            result => result,
+        for query in ["keyspace_rules=true&limits=true&audit=true", "keyspace_rules=true"] {
+            match self.get_json(&format!("{path}?{query}")).await {
+                // The member's release does not have one of these parts.
+                Err(Error::Refused(problem)) if problem.is(Kind::UnknownParameter) => {}
+                result => return result,
+            }
         }
+        self.get_json(path).await
     }
 
-    /// Like [`Admin::put_policy`], but also replaces the rules for keyspaces.
+    /// Like [`Admin::put_policy`], but also replaces each other part that is not `None`.
     pub async fn put_full_policy(&self, policy: &FullPolicy) -> Result<u64> {
         self.replace_policy(policy).await
     }

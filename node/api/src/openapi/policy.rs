@@ -1,7 +1,7 @@
 //! Schemas of the types of `annulus-access`, which does not depend on schemars.
 //!
 //! Each struct is a remote definition for serde, so it does not compile if its fields differ from those of the original.
-//! Serde can't do that for `FullPolicy` and `KeyspaceRule`, which are not exhaustive.
+//! Serde can't do that for `FullPolicy` and the parts that it adds, which are not exhaustive.
 
 #![allow(dead_code, reason = "only the schemas are used")]
 
@@ -64,6 +64,46 @@ pub(super) struct VersionedPolicy {
     /// Rules by their names. Returned only with `keyspace_rules=true`, once all members support keyspaces. A request without
     /// this field keeps them, except for subjects that it removes from the rule of the same name in `policy.rules`.
     keyspace_rules: BTreeMap<String, KeyspaceRule>,
+    /// Limits by the names of their rules. Returned only with `limits=true`, from format level 15. A request without this field
+    /// keeps them.
+    limits: BTreeMap<String, LimitRule>,
+    /// Returned only with `audit=true`, from format level 15. A request without this field keeps it.
+    audit: AuditRules,
+}
+
+/// A request rate, quotas, or both. If several rules limit one subject or prefix, the smallest limit applies.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(transform = optional(&[]))]
+struct LimitRule {
+    /// The subjects of `requests_per_second`. Quotas don't depend on them.
+    #[schemars(with = "Vec<Subject>")]
+    subjects: Vec<access::Subject>,
+    /// Limit for each subject.
+    #[schemars(range(min = 1))]
+    requests_per_second: Option<u32>,
+    /// All rules together have at most 1,024 different prefixes, with 32 KiB in total.
+    quotas: Vec<Quota>,
+}
+
+/// Limits all keys under a prefix, for every subject that writes them. It has `max_bytes`, `max_keys` or both.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline, transform = optional(&["keys"]))]
+struct Quota {
+    /// Prefix of keys. Empty: all keys.
+    keys: String,
+    /// Bytes of keys and values, without replication.
+    max_bytes: Option<u64>,
+    max_keys: Option<u64>,
+}
+
+/// The prefixes whose writes and deletes are in the audit log, at most 1,024. An empty prefix matches all keys.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(transform = optional(&[]))]
+struct AuditRules {
+    /// Prefixes of keys outside of keyspaces.
+    keys: Vec<String>,
+    /// Prefixes by the name of their keyspace.
+    keyspaces: BTreeMap<String, Vec<String>>,
 }
 
 /// Gives one keyspace to all subjects. A subject can have only one keyspace.

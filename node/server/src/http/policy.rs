@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use annulus_access::{FullPolicy, KeyspaceRule, KeyspaceRules, MAX_POLICY_BYTES, MemberTlsStep, Policy};
+use annulus_access::{FullPolicy, KeyspaceRule, MAX_POLICY_BYTES, MemberTlsStep};
 use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
@@ -21,21 +21,34 @@ use super::headers::Headers;
 use super::json::{from_json, respond, to_json};
 use super::{map_group, query};
 use crate::router::Router;
-use crate::security::{InEffect, document, follow, steps};
+use crate::security::document::{self, Document};
+use crate::security::{InEffect, follow, steps};
 
+/// The format level of limits and audited prefixes.
+const INSIGHT_LEVEL: u16 = 15;
 /// The body may have white space.
 const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
 
+/// A format level, and the part of a policy that needs it.
+type Requirement = (u16, &'static str);
+
 pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
-    let [with_keyspaces] = query::parameters(parts.uri.query(), ["keyspace_rules"])?;
-    let with_keyspaces = query::flag("keyspace_rules", with_keyspaces)?;
+    let [keyspaces, limits, audit] = query::parameters(parts.uri.query(), ["keyspace_rules", "limits", "audit"])?;
+    let (keyspaces, limits, audit) =
+        (query::flag("keyspace_rules", keyspaces)?, query::flag("limits", limits)?, query::flag("audit", audit)?);
     let current = current(edge).await?;
     let (version, stored) = (current.version(), edge.resources.security.document(&current));
-    // Below the level, the field is omitted, because the client may send this body back to an older member.
-    let body = if document::has_keyspace_rules(&stored) || (with_keyspaces && edge.map()?.level >= KEYSPACE_LEVEL) {
+    let level = edge.map()?.level;
+    let body = if document::has_parts(&stored) || keyspaces || limits || audit {
         in_background(move || {
-            let ((policy, rules), mut full) = (decode(&stored)?, FullPolicy::default());
-            (full.version, full.policy, full.keyspace_rules) = (version, policy, with_keyspaces.then_some(rules));
+            let (stored, mut full) = (decode(&stored)?, FullPolicy::default());
+            // Below its level, a field is omitted, because the client may send this body back to an older member.
+            let has_limits = level >= INSIGHT_LEVEL || stored.has_limits_or_audit();
+            let has_keyspaces = has_limits || level >= KEYSPACE_LEVEL || !stored.keyspace_rules.is_empty();
+            (full.version, full.policy) = (version, stored.policy);
+            full.keyspace_rules = (keyspaces && has_keyspaces).then_some(stored.keyspace_rules);
+            full.limits = (limits && has_limits).then_some(stored.limits);
+            full.audit = (audit && has_limits).then_some(stored.audit);
             Ok(to_json(&full))
         })
         .await?
@@ -59,9 +72,9 @@ pub(super) async fn put<R: Router>(
     let current = current(edge).await?;
     let (base, from) = (current.version(), current.tls.members);
     let replaced = Arc::clone(&current);
-    let (document, to, level) = in_background(move || parse(&body, &replaced)).await?;
-    if let Some(level) = level {
-        edge.check_level(level, "this rule for a keyspace").await?;
+    let (document, to, requirement) = in_background(move || parse(&body, &replaced)).await?;
+    if let Some((level, what)) = requirement {
+        edge.check_level(level, what).await?;
     }
     // This also covers a request that was started before the port was closed.
     if to == MemberTlsStep::Required && !caller.is_admin() {
@@ -109,12 +122,12 @@ async fn in_background<T: Send + 'static>(
     spawn_blocking(work).await.map_err(|_| Problem::temporary(Kind::NotReady, "this member is stopping"))?
 }
 
-fn decode(stored: &[u8]) -> Result<(Policy, KeyspaceRules), Problem> {
-    document::decode(stored).map_err(|_| Problem::new(Kind::Internal, "the policy in effect can't be read"))
+fn decode(stored: &[u8]) -> Result<Document, Problem> {
+    Document::decode(stored).map_err(|_| Problem::new(Kind::Internal, "the policy in effect can't be read"))
 }
 
-/// The document to store, its TLS step, and the format level that its rules for keyspaces need.
-fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Option<u16>), Problem> {
+/// The document to store, its TLS step, and the format level that it needs.
+fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Option<Requirement>), Problem> {
     let mut full: FullPolicy = from_json(body)?;
     if full.version != current.version() {
         return Err(changed(full.version, current.version()));
@@ -122,18 +135,36 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
     let invalid = |reason: String| Problem::new(Kind::InvalidPolicy, format!("{reason}; nothing was changed"));
     full.policy.validate_after(current.tls.members).map_err(|error| invalid(error.0))?;
     full.validate_keyspace_rules().map_err(|error| invalid(error.0))?;
-    if full.keyspace_rules.is_none() && document::has_keyspace_rules(current.record.document()) {
-        let (replaced, rules) = decode(current.record.document())?;
-        full.inherit_keyspace_rules(&replaced, rules);
+    full.validate_limits_and_audit().map_err(|error| invalid(error.0))?;
+    let omits_part = full.keyspace_rules.is_none() || full.limits.is_none() || full.audit.is_none();
+    if omits_part && document::has_parts(current.record.document()) {
+        let replaced = decode(current.record.document())?;
+        if full.keyspace_rules.is_none() {
+            full.inherit_keyspace_rules(&replaced.policy, replaced.keyspace_rules);
+        }
+        full.limits.get_or_insert(replaced.limits);
+        full.audit.get_or_insert(replaced.audit);
     }
-    let rules = full.keyspace_rules.unwrap_or_default();
-    let level = |rule: &KeyspaceRule| if rule.needs_named_keyspaces() { NAMED_KEYSPACE_LEVEL } else { KEYSPACE_LEVEL };
-    let (document, level) = (document::encode(&full.policy, &rules), rules.values().map(level).max());
+    let parts = Document {
+        policy: full.policy,
+        keyspace_rules: full.keyspace_rules.unwrap_or_default(),
+        limits: full.limits.unwrap_or_default(),
+        audit: full.audit.unwrap_or_default(),
+    };
+    let document = parts.encode();
     if document.len() > MAX_POLICY_BYTES {
         let reason = format!("the policy has {} bytes, and the limit is {MAX_POLICY_BYTES}", document.len());
         return Err(invalid(reason).with("limit", MAX_POLICY_BYTES));
     }
-    Ok((document, full.policy.tls.members, level))
+    Ok((document, parts.policy.tls.members, requirement(&parts)))
+}
+
+fn requirement(document: &Document) -> Option<Requirement> {
+    if document.has_limits_or_audit() {
+        return Some((INSIGHT_LEVEL, "a limit or an audited prefix"));
+    }
+    let level = |rule: &KeyspaceRule| if rule.needs_named_keyspaces() { NAMED_KEYSPACE_LEVEL } else { KEYSPACE_LEVEL };
+    Some((document.keyspace_rules.values().map(level).max()?, "this rule for a keyspace"))
 }
 
 async fn check_members<R: Router>(edge: &Edge<R>, from: MemberTlsStep, to: MemberTlsStep) -> Result<(), Problem> {

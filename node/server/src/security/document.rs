@@ -1,25 +1,66 @@
-//! The policy as the map group stores it.
+//! The policy as the map group stores it. Members write the shortest form that has all its parts.
 //!
-//! Without rules for keyspaces, it is the JSON object of the policy, which all releases read. With them, it is a JSON array of
-//! the policy and these rules. Members write that form only from the format level of keyspaces.
+//! | JSON | from format level |
+//! | --- | --- |
+//! | `POLICY` | all that have a policy |
+//! | `[POLICY, KEYSPACE_RULES]` | that of keyspaces |
+//! | `[POLICY, KEYSPACE_RULES, LIMITS, AUDIT]` | 15 |
 
-use annulus_access::{KeyspaceRules, Policy};
+use annulus_access::{AuditRules, KeyspaceRules, LimitRules, Policy};
 use bytes::Bytes;
+use serde::Deserialize;
 
-pub(crate) fn encode(policy: &Policy, rules: &KeyspaceRules) -> Bytes {
-    let json = if rules.is_empty() { serde_json::to_vec(policy) } else { serde_json::to_vec(&(policy, rules)) };
-    json.expect("strings and numbers always serialise").into()
+/// All parts of the policy. Serde reads it from an array, in the order of its fields.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Document {
+    pub(crate) policy: Policy,
+    pub(crate) keyspace_rules: KeyspaceRules,
+    #[serde(default)]
+    pub(crate) limits: LimitRules,
+    #[serde(default)]
+    pub(crate) audit: AuditRules,
 }
 
-pub(crate) fn decode(document: &[u8]) -> serde_json::Result<(Policy, KeyspaceRules)> {
-    if has_keyspace_rules(document) {
-        serde_json::from_slice(document)
-    } else {
-        Ok((serde_json::from_slice(document)?, KeyspaceRules::new()))
+impl Document {
+    pub(crate) fn new(policy: Policy) -> Self {
+        Self { policy, ..Self::default() }
+    }
+
+    pub(crate) fn has_limits_or_audit(&self) -> bool {
+        !self.limits.is_empty() || !self.audit.is_empty()
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let Self { policy, keyspace_rules, limits, audit } = self;
+        let json = if self.has_limits_or_audit() {
+            serde_json::to_vec(&(policy, keyspace_rules, limits, audit))
+        } else if !keyspace_rules.is_empty() {
+            serde_json::to_vec(&(policy, keyspace_rules))
+        } else {
+            serde_json::to_vec(policy)
+        };
+        json.expect("strings and numbers always serialise").into()
+    }
+
+    pub(crate) fn decode(document: &[u8]) -> serde_json::Result<Self> {
+        if has_parts(document) {
+            serde_json::from_slice(document)
+        } else {
+            serde_json::from_slice(document).map(Self::new)
+        }
     }
 }
 
-pub(crate) fn has_keyspace_rules(document: &[u8]) -> bool {
+pub(crate) fn encode(policy: &Policy, rules: &KeyspaceRules) -> Bytes {
+    Document { keyspace_rules: rules.clone(), ..Document::new(policy.clone()) }.encode()
+}
+
+pub(crate) fn decode(document: &[u8]) -> serde_json::Result<(Policy, KeyspaceRules)> {
+    Document::decode(document).map(|document| (document.policy, document.keyspace_rules))
+}
+
+/// Whether a stored document has more than the [`Policy`].
+pub(crate) fn has_parts(document: &[u8]) -> bool {
     document.starts_with(b"[")
 }
 
@@ -28,15 +69,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_keep_their_bytes() {
+    fn all_forms_keep_their_bytes() {
         let policy = concat!(
             r#"{"clients":"Open","tls":{"clients":"Off","members":"Off"},"#,
             r#""service_accounts":{"issuers":[],"audiences":[],"keys":[]},"tokens":[],"rules":{}}"#
         );
         let rules = r#"{"a":{"subjects":[{"user":"alice"}],"keyspace":"shop","can":["read"]}}"#;
-        for (document, count) in [(policy.to_owned(), 0), (format!("[{policy},{rules}]"), 1)] {
-            let (policy, rules) = decode(document.as_bytes()).unwrap();
-            assert_eq!((encode(&policy, &rules), rules.len()), (document.into(), count));
+        let limits = concat!(
+            r#"{"a":{"subjects":[{"user":"alice"}],"requests_per_second":5,"#,
+            r#""quotas":[{"keys":"a/","max_bytes":9,"max_keys":2}]}}"#
+        );
+        let audit = r#"{"keys":["a/"],"keyspaces":{"shop":[""]}}"#;
+        for (text, counts) in [
+            (policy.to_owned(), [0, 0, 0]),
+            (format!("[{policy},{rules}]"), [1, 0, 0]),
+            (format!("[{policy},{rules},{limits},{{}}]"), [1, 1, 0]),
+            (format!("[{policy},{{}},{{}},{audit}]"), [0, 0, 1]),
+        ] {
+            let document = Document::decode(text.as_bytes()).unwrap();
+            assert_eq!([document.keyspace_rules.len(), document.limits.len(), document.audit.keys.len()], counts);
+            assert_eq!(document.encode(), text);
         }
     }
 }
