@@ -91,6 +91,44 @@ spec:
                 maxLength: 104
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?$
                 type: string
+              limits:
+                description: 'Requests per second for each subject, and quotas. If several resources limit one subject or prefix, the smallest limit applies, and so does the store''s spec.access.ceilings. Outside the store''s namespace, a resource can limit only the ServiceAccounts and prefixes of its own namespace. Example: {"requestsPerSecond": 500}.'
+                nullable: true
+                properties:
+                  quotas:
+                    description: 'Limits on all keys under a prefix, for every subject that writes them. Beyond a quota, reads and deletes continue. Example: [{"keys": "orders/", "maxBytes": "1Gi"}].'
+                    items:
+                      description: Limits on the keys under a prefix. It needs maxBytes, maxKeys or both.
+                      minProperties: 2
+                      properties:
+                        keys:
+                          description: 'Key prefix. "" matches all keys outside of keyspaces. Example: orders/.'
+                          maxLength: 1024
+                          type: string
+                        maxBytes:
+                          description: 'Maximum size of the keys and their values, without replication. Example: 1Gi.'
+                          maxLength: 32
+                          pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
+                          type: string
+                        maxKeys:
+                          description: 'Maximum number of keys. Example: 100000.'
+                          format: int64
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      required:
+                      - keys
+                      type: object
+                    maxItems: 64
+                    type: array
+                  requestsPerSecond:
+                    description: 'Maximum requests per second. It applies only to clients with credentials. Range: 1 to 1000000000. Example: 500.'
+                    format: int32
+                    maximum: 1000000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
               subjects:
                 description: 'Identities that get the rights. Example: [{"serviceAccount": "orders"}, {"user": "alice"}].'
                 items:
@@ -140,7 +178,7 @@ spec:
                   Conditions of this resource. Each is True in the following case:
 
                   - Accepted: the rights are valid and within the limits of this namespace.
-                  - Ready: the store has received the rights.
+                  - Ready: the store has received the rights and limits.
 
                   For causes and remedies, see docs/troubleshooting.md
                 items:
@@ -176,7 +214,7 @@ spec:
                 type: array
               message:
                 default: ''
-                description: Reason why the rights are not in effect, and what to do.
+                description: Reason why the rights or limits are not in effect, and what to do. Also the ceilings that limit the subjects.
                 type: string
               observedGeneration:
                 default: 0

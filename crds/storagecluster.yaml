@@ -63,6 +63,47 @@ spec:
               access:
                 description: Other namespaces that share the store.
                 properties:
+                  ceilings:
+                    additionalProperties:
+                      description: A request rate, quotas, or both.
+                      properties:
+                        quotas:
+                          description: 'Limits on all keys under a prefix, for every subject that writes them. Beyond a quota, reads and deletes continue. Example: [{"keys": "orders/", "maxBytes": "1Gi"}].'
+                          items:
+                            description: Limits on the keys under a prefix. It needs maxBytes, maxKeys or both.
+                            minProperties: 2
+                            properties:
+                              keys:
+                                description: 'Key prefix. "" matches all keys outside of keyspaces. Example: orders/.'
+                                maxLength: 1024
+                                type: string
+                              maxBytes:
+                                description: 'Maximum size of the keys and their values, without replication. Example: 1Gi.'
+                                maxLength: 32
+                                pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
+                                type: string
+                              maxKeys:
+                                description: 'Maximum number of keys. Example: 100000.'
+                                format: int64
+                                minimum: 0.0
+                                nullable: true
+                                type: integer
+                            required:
+                            - keys
+                            type: object
+                          maxItems: 64
+                          type: array
+                        requestsPerSecond:
+                          description: 'Maximum requests per second. It applies only to clients with credentials. Range: 1 to 1000000000. Example: 500.'
+                          format: int32
+                          maximum: 1000000000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                      type: object
+                    description: 'Request rate and quotas of each listed namespace. They apply also if its StorageAccess resources have no limits. The ServiceAccounts that these resources name share requestsPerSecond. With quotas, the namespace can grant write only under their prefixes. A namespace without an entry has no ceiling. Changing them does not restart members. Example: {"team-a": {"requestsPerSecond": 2000, "quotas": [{"keys": "team-a/", "maxBytes": "10Gi"}]}}.'
+                    maxProperties: 128
+                    type: object
                   keyspaces:
                     additionalProperties:
                       description: Limits on the keyspaces of one namespace.
@@ -1126,6 +1167,26 @@ spec:
                     default: false
                     description: 'If true, members log rejected requests and admin actions to standard output as JSON lines. Changing it restarts the members one at a time. Default: false.'
                     type: boolean
+                  auditedPrefixes:
+                    description: 'Prefixes for which the store records who writes and deletes keys, at most 1024. ''kubectl annulus audit'' shows the records. Changing them does not restart members. Example: {"keys": ["config/"]}.'
+                    nullable: true
+                    properties:
+                      keys:
+                        description: 'Prefixes of keys outside of keyspaces. "" matches all. Example: ["config/"].'
+                        items:
+                          maxLength: 1024
+                          type: string
+                        maxItems: 1024
+                        type: array
+                      keyspaces:
+                        additionalProperties:
+                          items:
+                            type: string
+                          type: array
+                        description: 'Prefixes in each keyspace. The keyspace of a StorageKeyspace has the name NAMESPACE.NAME. Example: {"shop.orders": ["/config/"]}.'
+                        maxProperties: 1024
+                        type: object
+                    type: object
                   clients:
                     default: Open
                     description: |-
@@ -1189,6 +1250,10 @@ spec:
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
+                  console:
+                    description: 'Whether members serve the web console at /ui. Default: true.'
+                    nullable: true
+                    type: boolean
                   electionTimeout:
                     description: 'Time that a replica waits for its leader before it starts an election. Default: 500ms. Example: 2s.'
                     maxLength: 32
@@ -1217,6 +1282,11 @@ spec:
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
+                  slowRequestThreshold:
+                    description: 'Duration from which a request is in the log of slow requests. Default: 200ms. Range: 1ms to 60s.'
+                    maxLength: 32
+                    pattern: ^[0-9]+(ms|s|m|h|d)$
+                    type: string
                 type: object
               storage:
                 default:
@@ -1224,6 +1294,31 @@ spec:
                   storageClassName: ''
                 description: Size and storage class of the members' volumes.
                 properties:
+                  autoGrow:
+                    description: 'Enlarges all volumes before one of them is full. The storage class must allow volume expansion. The field size stays unchanged, and status.volumeSize has the current size. Example: {"maxSize": "200Gi"}.'
+                    nullable: true
+                    properties:
+                      maxSize:
+                        description: 'Size beyond which the volumes do not grow. It must be at least storage.size, and at most 1Pi. Example: 200Gi.'
+                        maxLength: 32
+                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?$
+                        type: string
+                      step:
+                        default: 50%
+                        description: 'Size that each growth adds, as a percentage of the current size or with one of the units Mi, Gi and Ti. Default: 50%. Example: 20Gi.'
+                        maxLength: 16
+                        pattern: ^([1-9][0-9]{0,2}%|[1-9][0-9]{0,5}[MGT]i)$
+                        type: string
+                      thresholdPercent:
+                        default: 70
+                        description: 'Use of a member''s disk, in percent, at which all volumes grow. Default: 70. Range: 10 to 95.'
+                        format: int32
+                        maximum: 95.0
+                        minimum: 10.0
+                        type: integer
+                    required:
+                    - maxSize
+                    type: object
                   size:
                     default: 10Gi
                     description: 'Size of each member''s volume. You can increase it if the storage class allows volume expansion. Volumes never shrink, so you can''t decrease it below status.volumeSize. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.'
@@ -1241,6 +1336,8 @@ spec:
                   rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
                 - message: storage.size must be at most 1Pi
                   rule: quantity(self.size).compareTo(quantity('1Pi')) <= 0
+                - message: storage.autoGrow.maxSize must be at least storage.size, and at most 1Pi
+                  rule: '!has(self.autoGrow) || (quantity(self.autoGrow.maxSize).compareTo(quantity(self.size)) >= 0 && quantity(self.autoGrow.maxSize).compareTo(quantity(''1Pi'')) <= 0)'
               tls:
                 description: Encryption and certificates. Changing them does not restart members.
                 properties:
@@ -1426,6 +1523,7 @@ spec:
                   - ZonesBalanced: the members are spread evenly over the zones.
                   - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the condition is False (SingleReplica).
                   - DiskPressure: a member's disk is nearly full.
+                  - VolumesCanGrow: the operator can enlarge the volumes further. Only with spec.storage.autoGrow.
                   - DataIntact: no replica is known to be damaged, and no replicas are known to differ.
                   - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
                   - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.

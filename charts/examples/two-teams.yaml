@@ -34,6 +34,14 @@ spec:
       - {keys: team-b/, can: [read, write]}
       - {locks: team-b/, can: [hold, inspect]}
       - {keys: catalog/, can: [read]}
+    # A team has these limits, also if its StorageAccess resources have none.
+    ceilings:
+      team-a:
+        requestsPerSecond: 2000
+        quotas: [{keys: team-a/, maxBytes: 2Gi}]
+      team-b:
+        requestsPerSecond: 2000
+        quotas: [{keys: team-b/, maxBytes: 2Gi}]
   # Pods of other namespaces can't connect.
   networkPolicy:
     enabled: true
@@ -49,6 +57,8 @@ spec:
   allow:
   - {keys: team-a/orders/, can: [read, write]}
   - {locks: team-a/, can: [hold, inspect]}
+  limits:
+    quotas: [{keys: team-a/orders/, maxKeys: 100000}]
 ---
 apiVersion: annulus.dev/v1alpha1
 kind: StorageAccess

@@ -10,10 +10,12 @@
 //! Without the default feature `kubernetes`, the crate has only the names and plain types. Programs that read a
 //! StorageCluster from a file can then build without k8s-openapi and kube.
 
+pub mod auto_grow;
 pub mod backup;
 mod convert;
 pub mod inject;
 pub mod integrity;
+pub mod limits;
 #[cfg(feature = "kubernetes")]
 mod manifests;
 #[cfg(not(feature = "kubernetes"))]
@@ -109,6 +111,10 @@ pub mod annotations {
     pub const STORE: &str = "annulus.dev/store";
     /// On a volume: the time at which the operator requested another size, in seconds since 1970.
     pub const RESIZED_AT: &str = "annulus.dev/resized-at";
+    /// On a volume: the size that `spec.storage.autoGrow` has chosen for all volumes.
+    pub const GROWN_SIZE: &str = "annulus.dev/grown-size";
+    /// On a volume: the bytes of its file system before its last resize. Only with `spec.storage.autoGrow`.
+    pub const DISK_BYTES_BEFORE: &str = "annulus.dev/disk-bytes-before";
     /// On a volume: the zone that its member was created for. Its pods run only there.
     pub const ZONE: &str = "annulus.dev/zone";
     /// On the operator's Lease: the highest generation of any holder so far. It never decreases.

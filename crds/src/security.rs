@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::{AuditedPrefixes, Limits};
 use crate::schema;
 use crate::storage_access::Grant;
 
@@ -74,6 +75,10 @@ pub struct Security {
     /// If true, members log rejected requests and admin actions to standard output as JSON lines. Changing it restarts
     /// the members one at a time. Default: false.
     pub audit: bool,
+    /// Prefixes for which the store records who writes and deletes keys, at most 1024. `kubectl annulus audit` shows the
+    /// records. Changing them does not restart members. Example: {"keys": ["config/"]}.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audited_prefixes: Option<AuditedPrefixes>,
     /// Tokens for clients outside Kubernetes. Example: [{"user": "alice", "secretName": "alice-token"}].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
@@ -219,6 +224,13 @@ pub struct Access {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schema::limits")]
     pub limits: BTreeMap<String, Vec<Grant>>,
+    /// Request rate and quotas of each listed namespace. They apply also if its StorageAccess resources have no limits. The
+    /// ServiceAccounts that these resources name share requestsPerSecond. With quotas, the namespace can grant write only under
+    /// their prefixes. A namespace without an entry has no ceiling. Changing them does not restart members.
+    /// Example: {"team-a": {"requestsPerSecond": 2000, "quotas": [{"keys": "team-a/", "maxBytes": "10Gi"}]}}.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 128))]
+    pub ceilings: BTreeMap<String, Limits>,
     /// Limits on the StorageKeyspace resources of each namespace. They include the retained data of deleted resources. A listed
     /// namespace without an entry has the defaults, and the store's own namespace has no limits. Lower limits shrink no keyspace.
     /// Example: {"team-a": {"count": 2, "quota": "16Gi"}}.

@@ -7,6 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::Limits;
 #[cfg(not(feature = "kubernetes"))]
 use crate::objects::Condition;
 
@@ -43,6 +44,11 @@ pub struct StorageAccessSpec {
     /// Rights to grant to the subjects. Example: [{"keys": "orders/", "can": ["read", "write"]}].
     #[schemars(length(min = 1, max = 256))]
     pub allow: Vec<Grant>,
+    /// Requests per second for each subject, and quotas. If several resources limit one subject or prefix, the smallest
+    /// limit applies, and so does the store's spec.access.ceilings. Outside the store's namespace, a resource can limit
+    /// only the ServiceAccounts and prefixes of its own namespace. Example: {"requestsPerSecond": 500}.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
 }
 
 /// A ServiceAccount or a user.
@@ -134,12 +140,12 @@ pub struct StorageAccessStatus {
     /// - Pending: the store has not received them yet.
     /// - Rejected: this resource grants nothing until you correct it.
     pub phase: String,
-    /// Reason why the rights are not in effect, and what to do.
+    /// Reason why the rights or limits are not in effect, and what to do. Also the ceilings that limit the subjects.
     pub message: String,
     /// Conditions of this resource. Each is True in the following case:
     ///
     /// - Accepted: the rights are valid and within the limits of this namespace.
-    /// - Ready: the store has received the rights.
+    /// - Ready: the store has received the rights and limits.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,

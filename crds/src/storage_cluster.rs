@@ -14,6 +14,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::auto_grow::AutoGrow;
 use crate::backup::{FinalBackup, Progress, Restore};
 use crate::integrity::IntegrityStatus;
 #[cfg(not(feature = "kubernetes"))]
@@ -204,6 +205,8 @@ impl PullPolicy {
         .message("storage.size must be at least 64Mi"),
     validation = Rule::new("quantity(self.size).compareTo(quantity('1Pi')) <= 0")
         .message("storage.size must be at most 1Pi"),
+    validation = Rule::new("!has(self.autoGrow) || (quantity(self.autoGrow.maxSize).compareTo(quantity(self.size)) >= 0 && quantity(self.autoGrow.maxSize).compareTo(quantity('1Pi')) <= 0)")
+        .message("storage.autoGrow.maxSize must be at least storage.size, and at most 1Pi"),
 ))]
 pub struct Storage {
     /// Size of each member's volume. You can increase it if the storage class allows volume expansion. Volumes never
@@ -216,11 +219,15 @@ pub struct Storage {
     #[serde(default)]
     #[schemars(length(max = 253))]
     pub storage_class_name: String,
+    /// Enlarges all volumes before one of them is full. The storage class must allow volume expansion. The field size stays
+    /// unchanged, and status.volumeSize has the current size. Example: {"maxSize": "200Gi"}.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_grow: Option<AutoGrow>,
 }
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { size: ten_gibibytes(), storage_class_name: String::new() }
+        Self { size: ten_gibibytes(), storage_class_name: String::new(), auto_grow: None }
     }
 }
 
@@ -342,6 +349,13 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub check_rate: Option<String>,
+    /// Whether members serve the web console at /ui. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console: Option<bool>,
+    /// Duration from which a request is in the log of slow requests. Default: 200ms. Range: 1ms to 60s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::duration")]
+    pub slow_request_threshold: Option<String>,
     /// Log level (error, warn, info, debug, trace or off), or a comma-separated list of filters. Default: info.
     /// Example: info,annulus_node=debug.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -361,6 +375,8 @@ impl Settings {
             election_timeout,
             check_interval,
             check_rate,
+            console,
+            slow_request_threshold,
             log_level,
         } = self;
         let size = |size: &Option<String>| size.as_deref().map(quantity::normalize_setting);
@@ -374,6 +390,8 @@ impl Settings {
             ("ANNULUS_ELECTION_TIMEOUT", election_timeout.clone()),
             ("ANNULUS_CHECK_INTERVAL", check_interval.clone()),
             ("ANNULUS_CHECK_RATE", size(check_rate)),
+            ("ANNULUS_CONSOLE", console.map(|is_on| is_on.to_string())),
+            ("ANNULUS_SLOW_REQUEST_THRESHOLD", slow_request_threshold.clone()),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
@@ -553,6 +571,7 @@ pub struct StorageClusterStatus {
     ///   (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the
     ///   condition is False (SingleReplica).
     /// - DiskPressure: a member's disk is nearly full.
+    /// - VolumesCanGrow: the operator can enlarge the volumes further. Only with spec.storage.autoGrow.
     /// - DataIntact: no replica is known to be damaged, and no replicas are known to differ.
     /// - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few
     ///   members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk,

@@ -3,7 +3,7 @@
 //! A failure to publish is logged and never fails a round.
 
 use annulus_crds::integrity::{DamageStatus, IntegrityStatus};
-use annulus_crds::{StorageCluster, StorageClusterStatus};
+use annulus_crds::{StorageCluster, StorageClusterStatus, auto_grow};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource;
 use kube::runtime::events::{Event, EventType, Recorder};
@@ -86,6 +86,13 @@ fn changes(
             let event = if is.status == bad { EventType::Warning } else { EventType::Normal };
             notices.push((event, is.reason, is.message));
         }
+    }
+    if let Some(is) =
+        condition(now, auto_grow::CONDITION).filter(|it| !matches!(&*it.reason, "BelowThreshold" | "Paused"))
+        && condition(before, auto_grow::CONDITION).is_none_or(|was| was.message != is.message)
+    {
+        let event = if is.status == "True" { EventType::Normal } else { EventType::Warning };
+        notices.push((event, is.reason, is.message));
     }
     for member in now.members.iter().filter(|member| !member.message.is_empty()) {
         if !before.members.iter().any(|known| known.message == member.message) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use annulus_crds::StorageClusterStatus;
+use annulus_crds::{StorageClusterStatus, auto_grow};
 use k8s_openapi::jiff::Timestamp;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
@@ -82,8 +82,8 @@ pub struct Metrics {
     integrity: IntegrityMetrics,
 }
 
-/// The conditions that every cluster has.
-const CONDITIONS: [&str; 10] = [
+/// The conditions that are exported. Every cluster has all but the last.
+const CONDITIONS: [&str; 11] = [
     "Available",
     "Progressing",
     "Degraded",
@@ -94,6 +94,7 @@ const CONDITIONS: [&str; 10] = [
     "ScaleDownBlocked",
     annulus_crds::security::CONDITION,
     annulus_crds::integrity::CONDITION,
+    auto_grow::CONDITION,
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
@@ -200,7 +201,9 @@ impl Metrics {
             // Omit the series while a store is being created, restored or deleted, so that no alert fires.
             let is_exported =
                 !status.conditions.iter().any(|it| it.type_ == name && EXPECTED_UNAVAILABLE.contains(&&*it.reason));
-            if is_exported {
+            let applies = name != auto_grow::CONDITION
+                || status.conditions.iter().any(|it| it.type_ == name && it.reason != "Paused");
+            if is_exported && applies {
                 self.conditions.get_or_create(&labels).set(i64::from(holds));
             } else {
                 self.conditions.remove(&labels);

@@ -73,6 +73,8 @@ pub struct Cluster {
     pub network: Network,
     /// Whether pods name no user, because the platform assigns one.
     pub omits_user: bool,
+    /// Size that `spec.storage.autoGrow` has chosen last, according to the claims. `None` if the volumes never grew that way.
+    pub grown_bytes: Option<u64>,
     /// Members to drain: they lose all replicas but remain members.
     pub drain: BTreeSet<String>,
     /// Members that leave first, in this order.
@@ -133,6 +135,12 @@ pub struct Volume {
     pub capacity_bytes: u64,
     /// Reason why the volume has not grown to the requested size.
     pub resize_trouble: Option<String>,
+    /// Unix time of the last resize.
+    pub resized_at_s: Option<i64>,
+    /// Size that `spec.storage.autoGrow` has chosen, at most the requested one.
+    pub grown_bytes: Option<u64>,
+    /// Size of the file system before the last resize.
+    pub disk_bytes_before: Option<u64>,
     /// The zone that its member was created for; `None`: any.
     pub zone: Option<String>,
     pub is_deleting: bool,
@@ -333,6 +341,12 @@ impl Observed {
             Store::None | Store::Unreachable { .. } => None,
         }
     }
+}
+
+/// Returns the size that `spec.storage.autoGrow` has chosen last.
+pub fn grown_bytes(members: &BTreeMap<String, Member>) -> Option<u64> {
+    let volumes = members.values().filter_map(|member| member.volume.as_ref());
+    volumes.filter(|volume| !volume.is_retired).filter_map(|volume| volume.grown_bytes).max()
 }
 
 impl Member {

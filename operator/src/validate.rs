@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use annulus_crds::auto_grow::AutoGrow;
 use annulus_crds::{StorageCluster, StorageClusterSpec, quantity};
 
-use crate::model::{Member, Observed, Store, Volume};
+use crate::model::{Member, Observed, Store, Volume, grown_bytes};
 use crate::resources::{affinity, was_made};
 use crate::security::blocker::Reason;
 use crate::security::settings::Settings;
@@ -23,7 +24,7 @@ pub struct Problem {
     pub blocks_scale_down: bool,
 }
 
-/// Replaces invalid values in `spec`, and returns a problem for each.
+/// Replaces invalid values in `spec`, and returns a problem for each. Also raises the size of the volumes to their automatic growth.
 pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>, store: &Store) -> Vec<Problem> {
     let mut problems = Vec::new();
     let is_too_large = spec.replicas > annulus_crds::storage_cluster::MAX_REPLICAS;
@@ -146,7 +147,18 @@ fn storage(
     let volumes = || members.values().filter_map(|member| member.volume.as_ref()).filter(|volume| !volume.is_retired);
     // A volume can be larger than its claim requests, for example because its driver rounds up.
     let largest = volumes().map(|volume| volume.capacity_bytes.min(volume.requested_bytes)).max().unwrap_or_default();
+    if let Some(Err(reason)) = spec.storage.auto_grow.as_ref().map(AutoGrow::rules) {
+        report("spec.storage.autoGrow", format!("{reason}; the volumes do not grow automatically"));
+        spec.storage.auto_grow = None;
+    }
+    let max_bytes = spec.storage.auto_grow.as_ref().and_then(|it| it.rules().ok()).map(|rules| rules.max_bytes);
+    let grown = grown_bytes(members);
+    // Includes a growth that has only begun. A lower maximum cancels it.
+    let reached = largest.max(grown.min(max_bytes).unwrap_or_default());
     match quantity::bytes(&spec.storage.size) {
+        Some(wanted) if wanted < reached && grown.or(max_bytes).is_some() => {
+            spec.storage.size = quantity::text(reached)
+        }
         None => {
             let size = if largest > 0 { largest.to_string() } else { "10Gi".to_owned() };
             report(

@@ -115,6 +115,14 @@ fn storage_size_can_be_reduced_to_the_actual_volume_size() {
 }
 
 #[test]
+fn the_maximum_of_automatic_growth_is_at_least_the_size() {
+    for (max, is_valid) in [("9Gi", false), ("10Gi", true), ("1Pi", true), ("2Pi", false)] {
+        let storage = json!({"size": "10Gi", "autoGrow": {"maxSize": max}});
+        assert_eq!(validate_cel(&cluster(json!({"storage": storage}))).is_ok(), is_valid, "{max}");
+    }
+}
+
+#[test]
 fn invalid_service_names_are_rejected() {
     for (name, reason) in [
         ("1st", "begin with a letter"),

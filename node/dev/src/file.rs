@@ -185,6 +185,8 @@ fn field(variable: &str) -> &'static [&'static str] {
         "ANNULUS_ELECTION_TIMEOUT" => &["spec", "settings", "electionTimeout"],
         "ANNULUS_CHECK_INTERVAL" => &["spec", "settings", "checkInterval"],
         "ANNULUS_CHECK_RATE" => &["spec", "settings", "checkRate"],
+        "ANNULUS_CONSOLE" => &["spec", "settings", "console"],
+        "ANNULUS_SLOW_REQUEST_THRESHOLD" => &["spec", "settings", "slowRequestThreshold"],
         _ => &["spec", "settings"],
     }
 }

@@ -20,7 +20,7 @@ use std::fmt::Debug;
 
 use annulus_client::admin::Members;
 use annulus_client::node::Bootstrap;
-use annulus_crds::{FINALIZER, StorageCluster, annotations, labels};
+use annulus_crds::{FINALIZER, StorageCluster, annotations, labels, quantity};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{Api, Patch, PatchParams, PostParams};
@@ -212,11 +212,10 @@ impl Cluster<'_> {
             }
             Action::ClearPod { member, uid } => self.delete_pod(member, uid, false).await,
             Action::ResizeVolume { member } => {
-                let requests = json!({"storage": self.facts.spec.storage.size});
-                let annotations = json!({annotations::RESIZED_AT: self.observed.now_s.to_string()});
-                let patch =
-                    json!({"metadata": {"annotations": annotations}, "spec": {"resources": {"requests": requests}}});
-                self.patch_volume(member, patch).await
+                self.resize_volume(member, &self.facts.spec.storage.size, self.facts.grown_bytes).await
+            }
+            Action::GrowVolume { member, bytes } => {
+                self.resize_volume(member, &quantity::text(*bytes), Some(*bytes)).await
             }
             Action::MarkVolume { member, id } => {
                 let (id, store) = (id.to_string(), self.facts.store.to_string());
@@ -300,6 +299,21 @@ impl Cluster<'_> {
         let patch = Patch::Merge(json!({"metadata": metadata}));
         let parameters = PatchParams { field_manager: create_params().field_manager, ..PatchParams::default() };
         api.patch(name, &parameters, &patch).await.map(drop).map_err(failed("updated", what, name))
+    }
+
+    /// Requests another size. The same write records what the next automatic growth must know.
+    async fn resize_volume(&self, member: &str, size: &str, grown_bytes: Option<u64>) -> Result<(), Error> {
+        let actual = self.observed.members.get(member);
+        let capacity_bytes = actual.and_then(|actual| actual.volume.as_ref()).map(|volume| volume.capacity_bytes);
+        let must_grow = self.facts.spec.storage.auto_grow.is_some() && quantity::bytes(size) > capacity_bytes;
+        let disk_bytes = actual.and_then(|actual| actual.answer.as_ref()?.disk_bytes_total).filter(|_| must_grow);
+        let annotations = json!({
+            annotations::RESIZED_AT: self.observed.now_s.to_string(),
+            annotations::GROWN_SIZE: grown_bytes.map(quantity::text),
+            annotations::DISK_BYTES_BEFORE: disk_bytes.map(|bytes| bytes.to_string()),
+        });
+        let spec = json!({"resources": {"requests": {"storage": size}}});
+        self.patch_volume(member, json!({"metadata": {"annotations": annotations}, "spec": spec})).await
     }
 
     /// Also protects a claim of an older release from Argo CD.

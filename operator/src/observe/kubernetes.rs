@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use annulus_crds::{annotations, labels, quantity};
+use annulus_crds::{annotations, labels};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod as KubePod};
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
@@ -129,7 +129,6 @@ impl<'a> Names<'a> {
 }
 
 fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now_s: i64) -> Volume {
-    let spec_size = quantity::bytes(&cluster.spec.storage.size);
     let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
     let spec = claim.spec.clone().unwrap_or_default();
     // Without a class, volumes are created by an administrator, and no driver resizes them.
@@ -175,7 +174,10 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         is_lost,
         requested_bytes: resize::requested(claim),
         capacity_bytes,
-        resize_trouble: resize::why_stuck(claim, spec_size, class.as_deref().unwrap_or("(default)"), now_s),
+        resize_trouble: resize::why_stuck(claim, &cluster.spec.storage, class.as_deref().unwrap_or("(default)"), now_s),
+        resized_at_s: resize::number(claim, annotations::RESIZED_AT),
+        grown_bytes: resize::grown(claim),
+        disk_bytes_before: resize::number(claim, annotations::DISK_BYTES_BEFORE),
         zone: claim.annotations().get(annotations::ZONE).cloned(),
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         is_retired: claim.annotations().contains_key(annotations::RETIRED),

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use crate::backups::awaited::{awaits_final_backup, awaits_restore};
 use crate::caches::Caches;
 use crate::inject::sidecars;
-use crate::model::{Cluster, Leftovers, Member, Observed, Store};
+use crate::model::{Cluster, Leftovers, Member, Observed, Store, grown_bytes};
 use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts, Isolation, Network};
 use crate::security::settings;
 use crate::stores::{NodeAddress, Stores};
@@ -90,6 +90,7 @@ pub async fn observe(
         fetch_statuses(stores, &mut members).await;
         store(stores, &cluster, &members).await
     };
+    cluster.grown_bytes = grown_bytes(&members);
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
     let answers =
         members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
@@ -169,6 +170,7 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         security: cluster.security,
         network: cluster.network.clone(),
         omits_user: cluster.omits_user,
+        grown_bytes: cluster.grown_bytes,
     }
 }
 
@@ -191,6 +193,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         security: None,
         network: Network { operator_namespace: defaults.operator_namespace.clone(), isolation: Isolation::None },
         omits_user: defaults.omits_user,
+        grown_bytes: None,
         drain: named(annotations::DRAIN).into_iter().collect(),
         remove: named(annotations::REMOVE),
         deleting: resource.metadata.deletion_timestamp.is_some(),

@@ -1,5 +1,8 @@
 //! Explains why a volume has not reached its requested size.
 
+use std::str::FromStr;
+
+use annulus_crds::storage_cluster::Storage;
 use annulus_crds::{annotations, quantity};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
@@ -19,21 +22,36 @@ pub(super) fn requested(claim: &PersistentVolumeClaim) -> u64 {
     requests.and_then(|size| quantity::bytes(&size.0)).unwrap_or_default()
 }
 
+/// The size that `spec.storage.autoGrow` has chosen for a claim, unless its request was lowered again.
+pub(super) fn grown(claim: &PersistentVolumeClaim) -> Option<u64> {
+    Some(quantity::bytes(claim.annotations().get(annotations::GROWN_SIZE)?)?.min(requested(claim)))
+}
+
+/// The number in an annotation.
+pub(super) fn number<T: FromStr>(claim: &PersistentVolumeClaim, annotation: &str) -> Option<T> {
+    claim.annotations().get(annotation)?.parse().ok()
+}
+
+/// Returns the size that the spec allows a claim to request, and the field that lowers it.
+fn allowed(claim: &PersistentVolumeClaim, storage: &Storage) -> (Option<u64>, &'static str) {
+    let size = quantity::bytes(&storage.size);
+    match (grown(claim).filter(|grown| Some(*grown) > size), &storage.auto_grow) {
+        (Some(_), Some(auto_grow)) => (quantity::bytes(&auto_grow.max_size), "spec.storage.autoGrow.maxSize"),
+        (grown, _) => (grown.or(size), "spec.storage.size"),
+    }
+}
+
 /// Returns the reason why a resize is stuck. `None` if there is no resize or it has only just started.
-pub(super) fn why_stuck(
-    claim: &PersistentVolumeClaim,
-    spec_size: Option<u64>,
-    class: &str,
-    now_s: i64,
-) -> Option<String> {
+pub(super) fn why_stuck(claim: &PersistentVolumeClaim, storage: &Storage, class: &str, now_s: i64) -> Option<String> {
     let (has, wanted) = (capacity(claim), requested(claim));
     if has == 0 || wanted <= has {
         return None;
     }
-    if spec_size.is_some_and(|size| size <= has) {
+    let (allowed, field) = allowed(claim, storage);
+    if allowed.is_some_and(|size| size <= has) {
         return Some(format!(
             "claim {} still requests {}: Kubernetes accepts a lower request only above the size of the volume. To keep the volume small, set \
-             spec.storage.size slightly above {}",
+             {field} slightly above {}",
             claim.name_any(),
             quantity::text(wanted),
             quantity::text(has)
@@ -50,9 +68,9 @@ pub(super) fn why_stuck(
     }
     let resources = status.allocated_resource_statuses.unwrap_or_default();
     if resources.get("storage").is_some_and(|status| status.ends_with("Infeasible")) {
-        return Some(format!("{head}: its driver can't provide this size; reduce spec.storage.size"));
+        return Some(format!("{head}: its driver can't provide this size; reduce {field}"));
     }
-    let since = claim.annotations().get(annotations::RESIZED_AT).and_then(|text| text.parse::<i64>().ok());
+    let since = number::<i64>(claim, annotations::RESIZED_AT);
     if since.is_some_and(|since_s| now_s.saturating_sub(since_s) < USUAL_SECONDS) {
         return None;
     }
@@ -79,6 +97,10 @@ mod tests {
 
     use super::*;
 
+    fn storage(size: &str) -> Storage {
+        Storage { size: size.to_owned(), ..Storage::default() }
+    }
+
     fn why(status: Value, since_s: i64) -> String {
         let mut claim = json!({
             "metadata": {"name": "demo-a", "annotations": {"annulus.dev/resized-at": "1000"}},
@@ -86,7 +108,7 @@ mod tests {
             "status": {"phase": "Bound", "capacity": {"storage": "10Gi"}},
         });
         claim["status"].as_object_mut().unwrap().extend(status.as_object().unwrap().clone());
-        why_stuck(&serde_json::from_value(claim).unwrap(), Some(20 << 30), "fast", 1000 + since_s).unwrap_or_default()
+        why_stuck(&serde_json::from_value(claim).unwrap(), &storage("20Gi"), "fast", 1000 + since_s).unwrap_or_default()
     }
 
     #[test]
@@ -95,7 +117,7 @@ mod tests {
             "metadata": {"name": "demo-a"}, "spec": {"resources": {"requests": {"storage": "100Gi"}}},
             "status": {"phase": "Bound", "capacity": {"storage": "10Gi"}},
         });
-        let message = why_stuck(&serde_json::from_value(claim).unwrap(), Some(10 << 30), "fast", 0).unwrap();
+        let message = why_stuck(&serde_json::from_value(claim).unwrap(), &storage("10Gi"), "fast", 0).unwrap();
         assert!(message.contains("still requests 100Gi") && message.contains("slightly above 10Gi"), "{message}");
     }
 

@@ -55,6 +55,8 @@ pub enum Action {
     ClearPod { member: String, uid: String },
     /// Request the size in the spec for a claim: more, or less than was requested by mistake.
     ResizeVolume { member: String },
+    /// Starts an automatic growth of all volumes with the claim of this member.
+    GrowVolume { member: String, bytes: u64 },
     /// Record the member id on a claim, so that the claim is never mistaken for an empty one.
     MarkVolume { member: String, id: MemberId },
     /// Record on a claim the store that its pod has reported.
@@ -77,6 +79,7 @@ impl Action {
             | Self::CreatePod { member, .. }
             | Self::ClearPod { member, .. }
             | Self::ResizeVolume { member }
+            | Self::GrowVolume { member, .. }
             | Self::RetireVolume { member }
             | Self::RetainVolume { member }
             | Self::IdentifyVolume { member, .. }

@@ -30,6 +30,7 @@ mod changes;
 mod create;
 mod damage;
 mod gate;
+mod growth;
 mod membership;
 mod objects;
 mod quorum;
@@ -43,11 +44,12 @@ mod running;
 mod stranded;
 mod teardown;
 
-use crate::model::{Observed, Refused};
+use crate::model::{Leftovers, Observed, Refused};
 
 pub use changes::{Action, Plan, Step, Stop, Wait};
 pub use damage::Damaged;
 pub use gate::{Gate, Passes};
+pub use growth::{Growth, growth};
 pub use objects::last_ordinal;
 pub use quorum::{HEARD_MS, at_risk, is_heard, lasts};
 pub use rebalance::uneven;
@@ -71,6 +73,9 @@ pub fn plan(observed: &Observed) -> Plan {
         Some(view) => running::plan(observed, view),
         None => create::plan(observed),
     });
+    if let Some(Growth::Due { member, bytes }) = growth(observed).filter(|_| cluster.leftovers == Leftovers::None) {
+        plan.actions.push(Action::GrowVolume { member, bytes });
+    }
     let strays = observed.strays.iter();
     let strays = strays.map(|(name, uid)| Action::ClearPod { member: name.clone(), uid: uid.clone() });
     plan.actions.splice(0..0, marks(observed).into_iter().chain(strays));

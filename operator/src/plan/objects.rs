@@ -29,10 +29,11 @@ pub(super) fn ensure_objects(observed: &Observed, member: &str, is_fresh: bool, 
     }
 }
 
-/// Whether a claim should request another size. Kubernetes accepts a lower request only above the size of the volume.
+/// Whether a claim should request another size. Kubernetes resizes only bound claims, and accepts a lower request only above
+/// the size of the volume.
 fn is_resized(volume: &Volume, wanted: u64) -> bool {
     let is_lower = wanted < volume.requested_bytes && wanted > volume.capacity_bytes && volume.capacity_bytes > 0;
-    let may_change = volume.may_grow != Some(false) && !volume.is_deleting;
+    let may_change = volume.may_grow != Some(false) && volume.is_bound && !volume.is_deleting;
     may_change && (volume.requested_bytes < wanted || is_lower)
 }
 

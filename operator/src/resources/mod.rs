@@ -87,6 +87,8 @@ pub struct Facts {
     pub network: Network,
     /// Whether pods name no user, because the platform assigns one.
     pub omits_user: bool,
+    /// Size that `spec.storage.autoGrow` has chosen last. Claims pass it on to those of new members.
+    pub grown_bytes: Option<u64>,
 }
 
 /// The inputs of the NetworkPolicy that are not in the spec.

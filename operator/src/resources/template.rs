@@ -121,7 +121,12 @@ mod tests {
     #[test]
     fn digest_ignores_fields_that_need_no_restart() {
         let before = digest(&full());
-        let changes: [fn(&mut Facts); 17] = [
+        let changes: [fn(&mut Facts); 20] = [
+            |facts| facts.spec.storage.auto_grow = serde_json::from_value(json!({"maxSize": "1Ti"})).unwrap(),
+            |facts| facts.spec.security.audited_prefixes = serde_json::from_value(json!({"keys": [""]})).unwrap(),
+            |facts| {
+                facts.spec.access.ceilings = serde_json::from_value(json!({"a": {"requestsPerSecond": 1}})).unwrap()
+            },
             |facts| facts.security = None,
             |facts| facts.spec.security.clients = annulus_crds::security::Clients::Authenticated,
             |facts| facts.spec.tls.extra_names.push("store.example".to_owned()),
@@ -129,7 +134,10 @@ mod tests {
             |facts| facts.spec.replicas = 9,
             |facts| facts.spec.replication_factor = 1,
             |facts| facts.spec.partitions = 4096,
-            |facts| facts.spec.storage = Storage { size: "1Ti".to_owned(), storage_class_name: "other".to_owned() },
+            |facts| {
+                facts.spec.storage =
+                    Storage { size: "1Ti".to_owned(), storage_class_name: "other".to_owned(), auto_grow: None }
+            },
             |facts| {
                 facts.spec.volume_retention = VolumeRetention {
                     when_scaled: WhenScaled::Retain,

@@ -23,6 +23,7 @@ pub(crate) fn default() -> Facts {
         image: "registry.example/annulus:1.0.0".to_owned(),
         restarted_at: None,
         omits_user: false,
+        grown_bytes: None,
         security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
         network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
     }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_crds::annotations;
+use annulus_crds::{annotations, quantity};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -22,6 +22,7 @@ pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
     annotations.insert(annotations::STORE.to_owned(), facts.store.to_string());
     annotations.extend(owned(annotations::KEPT_BY_ARGO));
     annotations.extend(member.zone.iter().map(|zone| (annotations::ZONE.to_owned(), zone.clone())));
+    annotations.extend(facts.grown_bytes.map(|bytes| (annotations::GROWN_SIZE.to_owned(), quantity::text(bytes))));
     let requests = BTreeMap::from([("storage".to_owned(), Quantity(storage.size.clone()))]);
     PersistentVolumeClaim {
         metadata,

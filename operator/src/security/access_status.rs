@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::blocker::Blocker;
 use super::objects::CONCURRENCY;
-use super::rules::Verdict;
+use super::verdict::Verdict;
 use crate::text::{chain, shortened};
 
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -47,10 +47,6 @@ impl Finding {
             Ok(rule) => rule,
             Err(rejection) => return Some(Self::new("Rejected", rejection.reason, &rejection.message)),
         };
-        let is_confirmed = verdict.access.status.as_ref().is_some_and(|status| {
-            Some(status.observed_generation) == verdict.access.metadata.generation
-                && status.conditions.iter().any(|it| it.type_ == "Ready" && it.status == "True")
-        });
         let clients =
             stored.filter(|policy| policy.rules.get(&verdict.name) == Some(rule)).map(|policy| policy.clients);
         let finding = match clients {
@@ -59,10 +55,33 @@ impl Finding {
                 let message = "the store is Open, so all clients have all rights: see its spec.security.clients";
                 Self::new("NotEnforced", "StoreIsOpen", message)
             }
-            None if stored.is_none() && is_confirmed => return None,
+            None if stored.is_none() && is_confirmed(verdict) => return None,
             None => Self::new("Pending", &delay?.reason.name(), &delay?.message),
         };
         Some(Self { is_accepted: true, is_ready: clients.is_some(), ..finding })
+    }
+
+    /// Adds the state of the limits to a resource whose rights the store has. `delay` is the reason why the store may lack the
+    /// limits, and `ceilings` describes the lower ones. `None`: the last status still applies.
+    pub(super) fn with_limits(
+        self,
+        verdict: &Verdict,
+        delay: Option<&Blocker>,
+        ceilings: Option<String>,
+    ) -> Option<Self> {
+        let (phase, is_ready, reason, message) = match delay {
+            _ if !self.is_ready => return Some(self),
+            Some(delay) if delay.reason.is_temporary() && is_confirmed(verdict) => return None,
+            Some(delay) => (
+                "Pending",
+                false,
+                delay.reason.name(),
+                format!("the store has the rights, but not their limits: {}", delay.message),
+            ),
+            None if self.message.is_empty() => (self.phase, true, self.reason, ceilings.unwrap_or_default()),
+            None => (self.phase, true, self.reason, format!("{}. Quotas apply also in an open store", self.message)),
+        };
+        Some(Self { is_accepted: true, is_ready, ..Self::new(phase, &reason, &message) })
     }
 
     fn new(phase: &'static str, reason: &str, message: &str) -> Self {
@@ -102,6 +121,14 @@ impl Finding {
             message: self.message,
         }
     }
+}
+
+/// Whether the status reports that the store has this generation of the resource.
+fn is_confirmed(verdict: &Verdict) -> bool {
+    verdict.access.status.as_ref().is_some_and(|status| {
+        Some(status.observed_generation) == verdict.access.metadata.generation
+            && status.conditions.iter().any(|it| it.type_ == "Ready" && it.status == "True")
+    })
 }
 
 /// Writes the first statuses that have changed. Each write starts another round, which updates the policy before it continues here.

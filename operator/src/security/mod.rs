@@ -5,7 +5,7 @@
 //!                                     ▲
 //!                                  members: fingerprints and versions in use
 //!                                     ▼
-//!  rules, tokens, discovery, settings ─▶ policy, keyspace_rules ─▶ the store ─▶ report, access_status
+//!  rules, limits, tokens, discovery, settings ─▶ policy, limits_and_audit, keyspace_rules ─▶ the store ─▶ report, access_status
 //! ```
 //!
 //! These rounds have their own queue, so a revocation never waits for a rolling update or a lost member. They never
@@ -15,7 +15,7 @@
 //!
 //! - The operator lists and watches no Secret except the webhook's.
 //! - No CA key leaves the operator's namespace.
-//! - Input that cannot be read never removes a rule, a token or a public key from the store.
+//! - Input that cannot be read never removes a rule, a limit, a token or a public key from the store.
 //! - No request without TLS goes to a store with `tls.members: Required`.
 
 mod access_status;
@@ -27,6 +27,8 @@ mod certificates;
 pub mod discovery;
 mod keyspace_rules;
 mod keyspace_secrets;
+mod limits;
+mod limits_and_audit;
 mod members;
 mod objects;
 mod policy;
@@ -38,6 +40,7 @@ pub mod settings;
 pub(crate) mod state;
 mod timing;
 mod tokens;
+mod verdict;
 
 #[doc(hidden)]
 pub use self::blocker as hindrance;

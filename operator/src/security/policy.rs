@@ -8,9 +8,10 @@ use annulus_crds::security::{admin_service_account, audience, audience_of_id};
 use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
 use super::objects::Objects;
-use super::rules::{self, Verdict};
+use super::rules;
 use super::settings::Settings;
 use super::tokens::Tokens;
+use super::verdict::Verdict;
 use crate::stores::{self, NodeAddress, Stores};
 
 /// The name has no slash, so it cannot collide with the rule of a StorageAccess.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_access::{MemberTlsStep, VersionedPolicy};
+use annulus_access::{AuditRules, LimitRules, MemberTlsStep, VersionedPolicy};
 use annulus_crds::security::{admin_service_account, ca_config_map, split_reference};
 use annulus_crds::{StorageAccess, StorageCluster, StorageKeyspace, annotations};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
@@ -15,13 +15,16 @@ use super::access_status::{self, Finding};
 use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
 use super::keyspace_secrets::Inputs;
+use super::limits::{Ceilings, lower_ceilings};
+use super::limits_and_audit::Wanted;
 use super::objects::{Objects, annotation, is_managed};
 use super::policy::Parts;
 use super::request::Request;
-use super::rules::{self, Verdict};
+use super::rules;
 use super::settings::{self, Settings};
 use super::state::{Memory, SecretsRead};
 use super::tokens::Tokens;
+use super::verdict::Verdict;
 use super::{authority, bundles, keyspace_rules, report};
 use crate::caches::Caches;
 use crate::context::Context;
@@ -138,8 +141,12 @@ impl Round<'_> {
         }
         let stores = context.stores_of(self.objects.resource);
         let at = self.memory.members.probe(&*stores, self.store_id).await;
-        let verdicts = self.check_rules();
+        let mut ceilings = Ceilings::of(&self.objects.resource.spec, self.objects.namespace);
+        self.blockers.append(&mut ceilings.problems);
+        let verdicts = self.check_rules(&ceilings);
+        let limits = verdicts.as_deref().map(|verdicts| ceilings.compose(verdicts));
         let (mut stored, delay) = self.sync_policy(&*stores, &at, verdicts.as_deref()).await;
+        let limits_delay = self.sync_limits_and_audit(&*stores, &at, stored.as_mut(), limits.clone()).await.err();
         let keyspace_delay = self.sync_keyspace_rules(&*stores, &at, stored.as_mut()).await.err();
         let has_unchecked = self.sync_keyspace_secrets().await;
         self.share_keyspaces(
@@ -150,9 +157,19 @@ impl Round<'_> {
         self.blockers.extend(keyspace_delay);
         let is_replacing = self.sync_certificates(has_unchecked).await || has_unchecked;
         let policy = stored.as_ref().map(|stored| &stored.policy);
-        let findings =
-            verdicts.iter().flatten().filter_map(|it| Some((&*it.access, Finding::of(it, policy, delay.as_ref())?)));
+        let findings = verdicts.iter().flatten().filter_map(|verdict| {
+            let mut finding = Finding::of(verdict, policy, delay.as_ref())?;
+            if verdict.limits.is_some() || ceilings.has(verdict.namespace()) {
+                finding =
+                    finding.with_limits(verdict, limits_delay.as_ref(), lower_ceilings(verdict, limits.as_ref()?))?;
+            }
+            Some((&*verdict.access, finding))
+        });
         access_status::publish(&context.client, findings.collect(), (context.defaults.clock)()).await;
+        // An older release is a problem of the store only if its own spec needs a newer one.
+        let spec = &self.objects.resource.spec;
+        let is_needed = !spec.access.ceilings.is_empty() || spec.security.audited_prefixes.is_some();
+        self.blockers.extend(limits_delay.filter(|it| it.reason != Reason::ImageTooOld || is_needed));
         // An older release is enough for a spec without TLS.
         self.blockers
             .extend(delay.filter(|it| it.reason != Reason::ImageTooOld || self.wanted.members != MemberTlsStep::Off));
@@ -189,12 +206,12 @@ impl Round<'_> {
             .update_credentials(self.objects.resource, |it| it.connector = connector.or(it.connector.take()));
     }
 
-    fn check_rules(&mut self) -> Option<Vec<Verdict>> {
+    fn check_rules(&mut self, ceilings: &Ceilings<'_>) -> Option<Vec<Verdict>> {
         let (Objects { resource, name, namespace, .. }, caches) = (&self.objects, &self.context.caches);
         if caches.accesses.is_complete() {
             // Both CRDs are installed together.
             self.memory.pruned = None;
-            return Some(rules::check_all(&resource.spec, namespace, accesses(caches, name, namespace)));
+            return Some(rules::check_all(&resource.spec, namespace, ceilings, accesses(caches, name, namespace)));
         }
         let cause = caches.access_troubles.messages().pop();
         self.blockers.push(match cause {
@@ -263,6 +280,31 @@ impl Round<'_> {
         let parts = Parts { objects, store_id, verdicts, signer: signer.as_ref(), tokens, has_admin, supports_tls };
         let written = parts.write(stores, at, self.context.fence, &mut current).await;
         (Some(current), written.err().map(Blocker::from))
+    }
+
+    async fn sync_limits_and_audit(
+        &mut self,
+        stores: &dyn Stores,
+        at: &[NodeAddress],
+        stored: Option<&mut VersionedPolicy>,
+        limits: Option<LimitRules>,
+    ) -> Result<(), Blocker> {
+        let audit =
+            self.objects.resource.spec.security.audited_prefixes.as_ref().map(AuditRules::from).unwrap_or_default();
+        let invalid = audit
+            .validate()
+            .err()
+            .map(|error| Reason::InvalidSpec.because(format!("spec.security.auditedPrefixes has no effect: {error}")));
+        let wanted = Wanted { limits, audit: invalid.is_none().then_some(audit) };
+        self.blockers.extend(invalid);
+        let Some(stored) = stored else { return Ok(()) };
+        if self.memory.limits_in_store.as_ref().is_none_or(|(version, it)| *version != stored.version || *it != wanted)
+        {
+            let version = wanted.write(stores, at, self.context.fence).await?;
+            stored.version = stored.version.max(version);
+            self.memory.limits_in_store = Some((version, wanted));
+        }
+        Ok(())
     }
 
     async fn sync_keyspace_rules(

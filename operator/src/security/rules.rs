@@ -5,53 +5,55 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_access::{Can, Grant, MAX_POLICY_BYTES, Rights, Rule};
+use annulus_access::{Can, MAX_POLICY_BYTES, Rights, Rule};
 use annulus_crds::{StorageAccess, StorageClusterSpec};
 use kube::ResourceExt;
 
+use super::limits::{Ceilings, Used};
+use super::verdict::{Rejection, Verdict, grantable};
+
 /// Space for the rules of the store's namespace, and again for those of all listed namespaces. The rest is for tokens and keys.
 const SHARE_BYTES: usize = MAX_POLICY_BYTES / 32 * 15;
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rejection {
-    pub(super) reason: &'static str,
-    pub(super) message: String,
-}
-
-pub(super) struct Verdict {
-    pub(super) access: Arc<StorageAccess>,
-    /// Name of the rule: `NAMESPACE/NAME`.
-    pub(super) name: String,
-    pub(super) rule: Result<Rule, Rejection>,
-}
 
 /// Checks the resources that refer to one store. If a namespace has too many rules, its oldest resources win.
 pub(super) fn check_all(
     spec: &StorageClusterSpec,
     store_namespace: &str,
+    ceilings: &Ceilings<'_>,
     mut all: Vec<Arc<StorageAccess>>,
 ) -> Vec<Verdict> {
     all.sort_by_cached_key(|access| (access.creation_timestamp(), access.name_any()));
-    let mut used_bytes = BTreeMap::<String, usize>::new();
+    let mut used = BTreeMap::<String, (usize, Used)>::new();
+    let have_rates = ceilings.have_rates();
     let verdicts = all.into_iter().map(|access| {
         let namespace = access.namespace().unwrap_or_default();
         let name = format!("{namespace}/{}", access.name_any());
-        let rule = check(spec, store_namespace, &namespace, &access).and_then(|rule| {
+        let checked = check(spec, store_namespace, &namespace, &access).and_then(|rule| {
+            let limits = ceilings.check(&namespace, &rule, access.spec.limits.as_ref())?;
             let max_bytes = SHARE_BYTES / if namespace == store_namespace { 1 } else { spec.access.namespaces.len() };
-            let bytes = serde_json::to_vec(&(&name, &rule)).expect("a rule is plain data").len();
-            let used = used_bytes.entry(namespace.clone()).or_default();
-            if *used + bytes > max_bytes {
+            let bytes = json_bytes(&(&name, &rule))
+                + limits.as_ref().map_or(0, |limits| json_bytes(&(&name, limits)))
+                + if have_rates { json_bytes(&rule.subjects) } else { 0 };
+            let (used_bytes, used) = used.entry(namespace.clone()).or_default();
+            if *used_bytes + bytes > max_bytes {
                 let message = format!(
                     "the rules of namespace {namespace} would exceed {max_bytes} bytes: use fewer or shorter prefixes"
                 );
                 return Err(Rejection { reason: "TooLarge", message });
             }
-            *used += bytes;
-            Ok(rule)
+            ceilings.reserve(&namespace, &rule, limits.as_ref(), used)?;
+            *used_bytes += bytes;
+            Ok((rule, limits))
         });
-        Verdict { access, name, rule }
+        let (rule, limits) =
+            checked.map_or_else(|rejection| (Err(rejection), None), |(rule, limits)| (Ok(rule), limits));
+        Verdict { access, name, rule, limits }
     });
     verdicts.collect()
+}
+
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).expect("a rule is plain data").len()
 }
 
 fn check(
@@ -84,7 +86,7 @@ pub(super) fn check_rule(
     if namespace == store_namespace {
         return Ok(());
     }
-    let limits = limits(spec, namespace);
+    let limits = grantable(spec, namespace);
     let rights = Rights::of(&limits);
     for (index, grant) in rule.allow.iter().enumerate() {
         let message = if grant.can.contains(&Can::Admin) {
@@ -101,14 +103,6 @@ pub(super) fn check_rule(
         return Err(Rejection { reason: "BeyondLimits", message });
     }
     Ok(())
-}
-
-fn limits(spec: &StorageClusterSpec, namespace: &str) -> Vec<Grant> {
-    let prefix = format!("{namespace}/");
-    match spec.access.limits.get(namespace) {
-        Some(limits) => limits.iter().map(Grant::from).collect(),
-        None => vec![Grant::keys(&prefix, &[Can::Read, Can::Write]), Grant::locks(&prefix, &[Can::Hold, Can::Inspect])],
-    }
 }
 
 #[cfg(test)]
@@ -129,7 +123,7 @@ mod tests {
         let limits = json!({"b": [{"keys": "shared/", "can": ["read"]}, {"can": ["admin"]}], "c": []});
         let spec =
             serde_json::from_value(json!({"access": {"namespaces": ["a", "b", "c"], "limits": limits}})).unwrap();
-        check_all(&spec, "stores", all)
+        check_all(&spec, "stores", &Ceilings::of(&spec, "stores"), all)
             .into_iter()
             .map(|verdict| verdict.rule.err().map_or("", |it| it.reason))
             .collect()

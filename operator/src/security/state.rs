@@ -11,6 +11,7 @@ use super::blocker::Blocker;
 use super::certificates::Certificates;
 use super::discovery::Signer;
 use super::keyspace_secrets::KeyspaceSecrets;
+use super::limits_and_audit::Wanted;
 use super::members::Members;
 use super::settings;
 use super::tokens::Tokens;
@@ -48,6 +49,8 @@ pub(super) struct Memory {
     pub(super) keyspace_secrets: KeyspaceSecrets,
     /// Whether the policy is known to have no rules of StorageKeyspace resources.
     pub(super) has_no_keyspace_rules: bool,
+    /// A version of the policy, and the limits and audited prefixes that it is known to have.
+    pub(super) limits_in_store: Option<(u64, Wanted)>,
     pub(super) last_read: Option<SecretsRead>,
     /// The bundle in the ConfigMaps, and the time since when they have it.
     pub(super) published: Option<(String, i64)>,

@@ -6,7 +6,7 @@ use annulus_client::admin::PlannedMember;
 use annulus_crds::backup::phases;
 use annulus_crds::integrity::{self, IntegrityStatus};
 use annulus_crds::storage_cluster::MemberStatus;
-use annulus_crds::{StorageClusterStatus, security};
+use annulus_crds::{StorageClusterStatus, auto_grow, quantity, security};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
@@ -14,7 +14,7 @@ use super::description::describe;
 use super::integrity::{describe_damage, describe_disputes, describe_last_check, describe_volumes, is_recent};
 use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
-use crate::plan::{Damaged, Gate, Passes, Plan, at_risk, uneven};
+use crate::plan::{Action, Damaged, Gate, Growth, Passes, Plan, at_risk, growth, uneven};
 use crate::security::blocker::Reason;
 use crate::validate::Problem;
 
@@ -62,7 +62,12 @@ pub(super) fn conditions(
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
     let (ready, stalled) = (ready(&findings[0], status), stalled(&findings[0], plan, problems, before));
-    let findings = findings.into_iter().chain(restored(before)).chain([ready]).chain(stalled);
+    let findings = findings
+        .into_iter()
+        .chain(volumes_can_grow(observed, plan, failure))
+        .chain(restored(before))
+        .chain([ready])
+        .chain(stalled);
     findings.map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
 }
 
@@ -305,12 +310,50 @@ fn disk_pressure(observed: &Observed, before: &StorageClusterStatus) -> Finding 
     }
     let others = disks.iter().filter(|(percent, _)| *percent >= limit).count() - 1;
     let others = if others == 0 { String::new() } else { format!(", and {others} more are nearly full") };
+    let remedy = match observed.cluster.spec.storage.auto_grow {
+        Some(_) => "see the condition VolumesCanGrow,",
+        None => "raise spec.storage.size",
+    };
     let message = format!(
-        "the disk of {name} is {} % full{others}: raise spec.storage.size or delete keys. A member with a full \
+        "the disk of {name} is {} % full{others}: {remedy} or delete keys. A member with a full \
          disk rejects writes but accepts deletes",
         fullest / PERCENT_STEP * PERCENT_STEP
     );
     Finding::new(kind, true, "NearlyFull", message)
+}
+
+fn volumes_can_grow(observed: &Observed, plan: &Plan, failure: Option<&str>) -> Option<Finding> {
+    let spec = &observed.cluster.spec;
+    let (settings, max) = spec.storage.auto_grow.as_ref().map(|it| (it, &it.max_size))?;
+    let resizes = plan.actions.iter().any(|it| matches!(it, Action::GrowVolume { .. } | Action::ResizeVolume { .. }));
+    let (holds, reason, message) = match (growth(observed)?, failure.filter(|_| resizes)) {
+        _ if spec.paused => {
+            (false, "Paused", "spec.paused is true; the volumes grow again when it is false".to_owned())
+        }
+        (_, Some(failure)) => (false, "ResizeStuck", failure.to_owned()),
+        (Growth::Stuck(cause), _) => (false, "ResizeStuck", cause),
+        (Growth::Idle, _) => {
+            let percent = settings.threshold_percent;
+            (true, "BelowThreshold", format!("the volumes grow up to {max} when a disk is {percent} % full"))
+        }
+        (Growth::Due { bytes, .. } | Growth::Growing { bytes }, _) => {
+            (true, "Growing", format!("the volumes are growing to {}", quantity::text(bytes)))
+        }
+        (Growth::NotExpandable { member }, _) => {
+            let message = format!(
+                "the storage class of claim {member} does not allow expansion: set its allowVolumeExpansion if its driver supports \
+                 that, or raise spec.replicas for more space"
+            );
+            (false, "NotExpandable", message)
+        }
+        (Growth::MaximumReached, _) => {
+            let message = format!(
+                "the volumes have reached spec.storage.autoGrow.maxSize ({max}): for more space, raise it or spec.replicas"
+            );
+            (false, "MaximumReached", message)
+        }
+    };
+    Some(Finding::new(auto_grow::CONDITION, holds, reason, message))
 }
 
 fn data_intact(observed: &Observed, status: Option<&IntegrityStatus>) -> Finding {

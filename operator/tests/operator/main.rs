@@ -5,9 +5,10 @@
 //!  reconciler ─▶ scene ──▶ nodes ─▶ store   whole rounds against a simulated API server, with a crash after every write
 //!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
 //!  damage ─────▶ scene                  the same, while members report damaged replicas
+//!  growth ─────▶ scene                  the same, while the disks of members fill
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
-//!  access, certificates, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
+//!  access, certificates, limits, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
 //!  backups, restoring ─▶ backup_jobs ─▶ scene   the backup rounds
 //!  keyspaces ──▶ scene ──▶ nodes ─▶ member_keyspaces   the keyspace rounds, with the other two
 //!  platforms, kstatus ─▶ scene          OpenShift, Argo CD and Flux, and the phases that a person on call reads
@@ -24,9 +25,11 @@ mod backup_jobs;
 mod backups;
 mod certificates;
 mod damage;
+mod growth;
 mod injecting;
 mod keyspaces;
 mod kstatus;
+mod limits;
 mod member_keyspaces;
 mod member_security;
 mod nodes;

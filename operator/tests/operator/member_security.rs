@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use annulus_access::{KeyspaceRules, MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy};
+use annulus_access::{
+    AuditRules, KeyspaceRules, LimitRules, MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy,
+};
 use annulus_fake_kubernetes::Cluster;
 use annulus_operator::resources::pod::mounts_certificate;
 use annulus_operator::stores::{Credentials, Error};
@@ -23,6 +25,12 @@ pub struct Security {
     /// All versions of the policy.
     pub history: Vec<Policy>,
     pub keyspace_rules: KeyspaceRules,
+    pub limits: LimitRules,
+    pub audit: AuditRules,
+    /// Whether the format level is too low for limits and audited prefixes.
+    pub lacks_limits: bool,
+    /// Number of requests for all parts of the policy.
+    pub full_reads: u64,
     /// Members that do not respond, and get no new files.
     pub frozen: BTreeSet<String>,
     /// The files of each member.

@@ -190,9 +190,13 @@ impl Stores for Nodes {
     }
 
     fn full_policy(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<FullPolicy, stores::Error>> {
-        let (security, mut full) = (self.security(), FullPolicy::default());
+        let (mut security, mut full) = (self.security(), FullPolicy::default());
         VersionedPolicy { version: full.version, policy: full.policy } = security.policy();
         full.keyspace_rules = Some(security.keyspace_rules.clone());
+        if !security.lacks_limits {
+            (full.limits, full.audit) = (Some(security.limits.clone()), Some(security.audit.clone()));
+        }
+        security.full_reads += 1;
         Box::pin(async { Ok(full) })
     }
 
@@ -203,7 +207,13 @@ impl Stores for Nodes {
         full: FullPolicy,
     ) -> BoxFuture<'_, Result<u64, stores::Error>> {
         full.validate_keyspace_rules().unwrap();
-        self.security().keyspace_rules = full.keyspace_rules.unwrap();
+        full.validate_limits_and_audit().unwrap();
+        let mut security = self.security();
+        assert!(!security.lacks_limits || (full.limits.is_none() && full.audit.is_none()), "an unknown field");
+        security.keyspace_rules = full.keyspace_rules.unwrap();
+        security.limits = full.limits.unwrap_or_else(|| security.limits.clone());
+        security.audit = full.audit.unwrap_or_else(|| security.audit.clone());
+        drop(security);
         self.put_policy(at, fence, VersionedPolicy { version: full.version, policy: full.policy })
     }
 

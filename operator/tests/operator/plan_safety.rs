@@ -61,6 +61,9 @@ impl Safety {
                     let bytes = quantity::bytes(&observed.cluster.spec.storage.size).expect("it is a size");
                     assert!(volume.expect("a volume to grow").requested_bytes < bytes, "volumes only grow");
                 }
+                Action::GrowVolume { bytes, .. } => {
+                    assert!(volume.expect("a volume to grow").capacity_bytes < *bytes, "volumes only grow");
+                }
                 Action::MarkVolume { .. } | Action::RetireVolume { .. } => assert!(volume.is_some(), "{action:?}"),
                 Action::RetainVolume { .. } => {
                     assert!(observed.cluster.deleting && volume.is_some(), "volumes are kept after a deletion");

@@ -115,6 +115,11 @@ impl Cluster {
         }
     }
 
+    /// Keeps the volumes of these claims from growing. All others grow again.
+    pub fn hold_resizes(&self, claims: &[&str]) {
+        self.lock().machines.held_resizes = claims.iter().copied().map(str::to_owned).collect();
+    }
+
     /// Sets the number of steps for which a deleted pod keeps running. The default is 0.
     pub fn set_stop_steps(&self, steps: u32) {
         self.lock().machines.stop_steps = steps;

@@ -41,6 +41,8 @@ pub(crate) struct Machines {
     pub(crate) stuck: BTreeSet<String>,
     /// Steps for which a deleted pod keeps running.
     pub(crate) stop_steps: u32,
+    /// Names of the claims whose volumes do not grow.
+    pub(crate) held_resizes: Vec<String>,
     /// Steps since the deletion of a pod, by its UID.
     stopping: BTreeMap<String, u32>,
     pub(crate) volumes: BTreeMap<(String, String), Volume>,

@@ -66,7 +66,10 @@ impl Server {
             .collect();
         for (key, claim) in self.store.list(Kind::claims(), None) {
             let has = claim["status"]["capacity"]["storage"].as_str().and_then(quantity::bytes).unwrap_or(0);
-            if claim["status"]["phase"] == "Bound" && claim_bytes(&claim) > has {
+            if claim["status"]["phase"] == "Bound"
+                && claim_bytes(&claim) > has
+                && !self.machines.held_resizes.contains(&key.name)
+            {
                 let capacity = claim["spec"]["resources"]["requests"]["storage"].clone();
                 self.write_own(&key, &json!({"status": {"capacity": {"storage": capacity}}}), CONTROLLER);
             }
