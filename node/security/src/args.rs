@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use annulus_access::{Can, ClientTls, Clients, MemberTlsStep, check_user_name};
+use annulus_access::{Can, ClientTls, Clients, MemberTlsStep, Subject, check_user_name};
 use annulus_command::connect::Connect;
 use annulus_command::input;
 use annulus_command::output::Format;
@@ -61,12 +61,18 @@ pub struct Show {
 pub enum Access {
     /// Create or replace rules from StorageAccess documents
     Apply(Apply),
-    /// List the rules
+    /// List the rules and their limits
     List(Show),
     /// Delete rules
     Delete(DeleteRules),
     /// Check whether the rules give a subject a right; exits with 0 if they do, and with 1 if not
     Check(Check),
+    /// Limit the bytes and keys under a prefix, or list the quotas
+    Quota(SetQuota),
+    /// Limit the requests per second of a subject, or list these limits
+    Rate(SetRate),
+    /// Record who writes and deletes the keys under a prefix, or list the audited prefixes
+    Audit(SetAudit),
     /// Create, list and revoke tokens of users
     #[command(subcommand)]
     Token(Tokens),
@@ -79,7 +85,8 @@ pub enum Access {
                         `locks` are prefixes without wildcards, and \"\" means all. `keyspace` is the exact name of \
                         the subjects' only keyspace. Example:\n\n  \
                         spec:\n    subjects: [{user: alice}]\n    allow:\n      - {keys: orders/, can: [read, write]}\n      \
-                        - {locks: orders-, can: [hold, inspect]}\n      - {keyspace: orders, can: [read, write]}"
+                        - {locks: orders-, can: [hold, inspect]}\n      - {keyspace: orders, can: [read, write]}\n    \
+                        limits:\n      requestsPerSecond: 500\n      quotas: [{keys: orders/, maxBytes: 1GiB, maxKeys: 100000}]"
 )]
 pub struct Apply {
     /// File with the documents; - reads stdin
@@ -117,6 +124,66 @@ pub struct Check {
     /// Check the right on this keyspace instead of a key
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     pub(crate) keyspace: Option<String>,
+    #[command(flatten)]
+    pub(crate) show: Show,
+}
+
+/// Arguments of `access quota`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A quota applies to every client, also in an open store. Beyond it, reads and deletes continue. A limit that \
+                  you omit stays as it is. If several rules limit a prefix, the smallest limit applies. `annulus usage` shows \
+                  the use. Example: annulus access quota orders/ --bytes 1GiB --keys 100000"
+)]
+pub struct SetQuota {
+    /// Prefix of keys; "" means all. Without other arguments, lists the quotas that overlap it
+    pub(crate) prefix: Option<String>,
+    /// Maximum size of the keys and their values, without replication
+    #[arg(long, value_parser = input::size, value_name = "SIZE", requires = "prefix")]
+    pub(crate) bytes: Option<u64>,
+    /// Maximum number of keys
+    #[arg(long, value_name = "COUNT", requires = "prefix")]
+    pub(crate) keys: Option<u64>,
+    /// Remove the quota
+    #[arg(long, requires = "prefix", conflicts_with_all = ["bytes", "keys"])]
+    pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) show: Show,
+}
+
+/// Arguments of `access rate`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "If several rules limit a subject, the smallest limit applies. Example: annulus access rate alice 100"
+)]
+pub struct SetRate {
+    /// A user, or system:serviceaccount:NAMESPACE:NAME. Without other arguments, lists its limits
+    #[arg(value_parser = subject)]
+    pub(crate) subject: Option<Subject>,
+    /// Maximum requests per second
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000_000))]
+    pub(crate) requests_per_second: Option<u32>,
+    /// Remove the limit
+    #[arg(long, requires = "subject", conflicts_with = "requests_per_second")]
+    pub(crate) remove: bool,
+    #[command(flatten)]
+    pub(crate) show: Show,
+}
+
+/// Arguments of `access audit`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "It also works in an open store. `annulus audit KEY` shows the records. They contain no values."
+)]
+pub struct SetAudit {
+    /// Prefix of keys; "" means all
+    pub(crate) prefix: Option<String>,
+    /// The prefix is in this keyspace
+    #[arg(long, value_name = "NAME", requires = "prefix")]
+    pub(crate) keyspace: Option<String>,
+    /// Stop auditing the prefix
+    #[arg(long, requires = "prefix")]
+    pub(crate) remove: bool,
     #[command(flatten)]
     pub(crate) show: Show,
 }
@@ -209,6 +276,13 @@ pub struct Settings {
 
 fn user(name: &str) -> Result<String, String> {
     check_user_name(name).map(|()| name.to_owned())
+}
+
+fn subject(name: &str) -> Result<Subject, String> {
+    match name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':')) {
+        Some((namespace, name)) => Ok(Subject::service_account(namespace, name)),
+        None => user(name).map(Subject::user),
+    }
 }
 
 /// The name is part of a file name, and a common name has at most 64 characters.

@@ -90,8 +90,10 @@ impl Editor {
         loop {
             let mut next = self.read().await?;
             let supports_keyspaces = next.keyspace_rules.is_some();
+            let supports_limits = next.limits.is_some();
             edit(&mut next);
             let validated = next.policy.validate().and_then(|()| next.validate_keyspace_rules());
+            let validated = validated.and_then(|()| next.validate_limits_and_audit());
             validated.map_err(|invalid| Failure::Refused(format!("{invalid}. Nothing was changed.")))?;
             let reason = match self.admin.put_full_policy(&next).await {
                 Ok(version) => {
@@ -99,6 +101,15 @@ impl Editor {
                     return Ok(next);
                 }
                 // An older member reports only an unknown field.
+                Err(Error::Refused(problem))
+                    if kind_of(&problem) == Some(Kind::InvalidJson)
+                        && !supports_limits
+                        && (next.limits.is_some() || next.audit.is_some()) =>
+                {
+                    let reason = "limits and audited prefixes work only when all members run a release that supports them. \
+                                  Nothing was changed.";
+                    return Err(Failure::Refused(reason.to_owned()).see(Kind::UpdateUnfinished.slug()));
+                }
                 Err(Error::Refused(problem))
                     if kind_of(&problem) == Some(Kind::InvalidJson)
                         && !supports_keyspaces

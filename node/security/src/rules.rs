@@ -1,8 +1,11 @@
-//! Access rules as users write them. A store keeps the keyspace of a rule apart from its other rights, under the same name.
+//! Access rules as users write them. A store keeps the keyspace and the limits of a rule apart from its other rights, under the same name.
 
 use std::collections::BTreeMap;
 
-use annulus_access::{Can, FullPolicy, KeyspaceRule, KeyspaceRules, Rights, Rule, RuleIndex, Subject};
+use annulus_access::{
+    Can, FullPolicy, KeyspaceRule, KeyspaceRules, LimitRule, LimitRules, Rights, Rule, RuleIndex, Subject,
+};
+use annulus_crds::limits::Limits;
 use serde_json::{Value, json};
 
 /// Rules by their names.
@@ -14,6 +17,7 @@ pub struct Parts {
     /// Rights on keys, locks and the store.
     pub grants: Option<Rule>,
     pub keyspace: Option<KeyspaceRule>,
+    pub limits: Option<LimitRule>,
 }
 
 /// Returns all rules of a policy.
@@ -25,6 +29,9 @@ pub(crate) fn of(full: &FullPolicy) -> Rules {
     for (name, rule) in full.keyspace_rules.iter().flatten() {
         rules.entry(name.clone()).or_default().keyspace = Some(rule.clone());
     }
+    for (name, rule) in full.limits.iter().flatten() {
+        rules.entry(name.clone()).or_default().limits = Some(rule.clone());
+    }
     rules
 }
 
@@ -34,7 +41,11 @@ pub fn edit(full: &mut FullPolicy, change: impl FnOnce(&mut Rules)) {
     change(&mut rules);
     full.policy.rules.clear();
     full.keyspace_rules.iter_mut().for_each(KeyspaceRules::clear);
-    for (name, Parts { grants, keyspace }) in rules {
+    full.limits.iter_mut().for_each(LimitRules::clear);
+    for (name, Parts { grants, keyspace, limits }) in rules {
+        if let Some(rule) = limits {
+            full.limits.get_or_insert_default().insert(name.clone(), rule);
+        }
         full.policy.rules.extend(grants.map(|rule| (name.clone(), rule)));
         if let Some(rule) = keyspace {
             full.keyspace_rules.get_or_insert_default().insert(name, rule);
@@ -42,14 +53,14 @@ pub fn edit(full: &mut FullPolicy, change: impl FnOnce(&mut Rules)) {
     }
 }
 
-/// Returns the parts of all rules that name a subject.
+/// Returns the parts of all rules that give a subject a right.
 pub(crate) fn of_subject(full: &FullPolicy, subject: &str) -> Rules {
     let lacks = |subjects: &[Subject]| subjects.iter().all(|named| named.to_string() != subject);
     let may_request = |rule: &KeyspaceRule| {
         RuleIndex::default().with_keyspaces([rule]).allows_on_request(subject, &rule.keyspace, Can::Read)
     };
     let mut rules = of(full);
-    rules.retain(|_, Parts { grants, keyspace }| {
+    rules.retain(|_, Parts { grants, keyspace, .. }| {
         grants.take_if(|rule| lacks(&rule.subjects));
         keyspace.take_if(|rule| lacks(&rule.subjects) && !may_request(rule));
         grants.is_some() || keyspace.is_some()
@@ -68,6 +79,21 @@ impl Parts {
 
     /// Returns the `spec` of the rule's document.
     pub(crate) fn to_json(&self) -> Value {
+        let mut spec = self.rights_to_json();
+        if let Some(rule) = &self.limits {
+            if spec.is_null() {
+                spec = json!({"subjects": rule.subjects, "allow": []});
+            }
+            spec["limits"] = json!(Limits::from(rule));
+            if rule.requests_per_second.is_some() && spec["subjects"] != json!(rule.subjects) {
+                // A client that does not know limits has changed the subjects of the other part.
+                spec["limits"]["subjects"] = json!(rule.subjects);
+            }
+        }
+        spec
+    }
+
+    fn rights_to_json(&self) -> Value {
         let Some(KeyspaceRule { subjects, keyspace, can, on_request, .. }) = &self.keyspace else {
             return json!(self.grants);
         };

@@ -3,6 +3,7 @@
 //! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace.
 
 use annulus_access::{Can, Grant, KeyspaceRule, Rule};
+use annulus_crds::limits::Limits;
 use annulus_crds::storage_access::Subject;
 use annulus_files::Mistake;
 use annulus_files::yaml::{Documents, Value};
@@ -40,6 +41,7 @@ struct Spec {
     _cluster: String,
     subjects: Vec<Subject>,
     allow: Vec<Allowed>,
+    limits: Option<Limits>,
 }
 
 /// An item of `allow`. Unlike the Kubernetes resource, it can name a keyspace.
@@ -96,6 +98,8 @@ fn names(object: Value<'_>) -> impl Iterator<Item = Value<'_>> {
     let items = move |list| object.field("spec")?.field(list)?.items();
     let fields = lists
         .flat_map(move |(list, field)| items(list).into_iter().flatten().filter_map(move |item| item.field(field)));
+    let quotas = object.field("spec").and_then(|spec| spec.field("limits")?.field("quotas")?.items());
+    let fields = fields.chain(quotas.into_iter().flatten().filter_map(|quota| quota.field("keys")));
     fields.chain(object.field("metadata").and_then(|metadata| metadata.field("name")))
 }
 
@@ -143,9 +147,14 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
         }
     }
     if !allow.is_empty() || parts.keyspace.is_none() {
-        let rule = Rule { subjects, allow };
+        let rule = Rule { subjects: subjects.clone(), allow };
         rule.validate().map_err(|reason| object.mistake(format!("spec: {reason}")))?;
         parts.grants = Some(rule);
+    }
+    if let Some(limits) = spec.limits.filter(|limits| *limits != Limits::default()) {
+        let place = object.field("spec").and_then(|spec| spec.field("limits")).unwrap_or(object);
+        let rule = limits.rule(&subjects).and_then(|rule| rule.validate().map(|()| rule));
+        parts.limits = Some(rule.map_err(|reason| place.mistake(format!("spec.limits: {reason}")))?);
     }
     Ok(parts)
 }
@@ -172,6 +181,17 @@ mod tests {
     }
 
     #[test]
+    fn a_listed_rule_with_limits_can_be_applied_again() {
+        let limits = "  limits: {requestsPerSecond: 5, quotas: [{keys: a/, maxBytes: 1.5GiB, maxKeys: 7}]}";
+        let rules = read(&format!("{SPEC}{limits}"), Some("file"), None).unwrap();
+        let rule = rules["file"].limits.as_ref().unwrap();
+        assert_eq!((rule.subjects.len(), rule.requests_per_second), (2, Some(5)));
+        assert_eq!(rule.quotas, [annulus_access::Quota::new("a/", Some(3 << 29), Some(7))]);
+        let listed = serde_json::json!({"spec": rules["file"].to_json()}).to_string();
+        assert_eq!(read(&listed, Some("file"), None).unwrap(), rules);
+    }
+
+    #[test]
     fn a_mistake_is_reported_with_its_line() {
         for (text, line, expected) in [
             (SPEC.replace("write", "wirte"), 5, "wirte"),
@@ -180,6 +200,11 @@ mod tests {
             (SPEC.replace("keys", "keyspace"), 5, "the name of a keyspace"),
             (SPEC.replace("keys", "keyspace: a, keys"), 5, "a whole keyspace"),
             (SPEC.replace("keys: orders/", "keyspace: a") + "    - {keyspace: b, can: [read]}", 6, "only one keyspace"),
+            (format!("{SPEC}  limits: {{requestsPerSecond: 0}}"), 6, "at least 1"),
+            (format!("{SPEC}  limits: {{quotas: [{{keys: a/}}]}}"), 6, "quotas[0]: it must limit"),
+            (format!("{SPEC}  limits: {{quotas: [{{maxKeys: 1}}]}}"), 6, "keys"),
+            (format!("{SPEC}  limits: {{quotas: [{{keys: a/, maxKeys: -1}}]}}"), 6, "negative"),
+            (format!("{SPEC}  limits: {{quotas: [{{keys: a/, maxBytes: 5m}}]}}"), 6, "a size such as"),
             // A forgotten prefix must not mean all keys.
             (SPEC.replace("orders/", ""), 5, "allow[0]"),
             (SPEC.replace("alice", "alice\u{a0}"), 3, "this is a no-break space"),

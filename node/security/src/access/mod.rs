@@ -1,6 +1,8 @@
 //! `annulus access`: the access rules of a store outside Kubernetes.
 
 pub mod documents;
+mod limits;
+mod text;
 pub mod tokens;
 
 use std::collections::BTreeSet;
@@ -14,6 +16,7 @@ use annulus_command::{eprintln, input};
 use annulus_files::load;
 use serde_json::{Value, json};
 
+use self::text::{quota_text, visible, warn_of_wildcard};
 use crate::args::{Access, Apply, Check, DeleteRules, Show};
 use crate::policy::Editor;
 use crate::rules::{self, Rules};
@@ -30,6 +33,9 @@ pub async fn run(command: Access) -> Result<(), Failure> {
         Access::List(arguments) => list(&arguments).await,
         Access::Delete(arguments) => delete(&arguments).await,
         Access::Check(arguments) => check(&arguments).await,
+        Access::Quota(arguments) => limits::quota(&arguments).await,
+        Access::Rate(arguments) => limits::rate(&arguments).await,
+        Access::Audit(arguments) => limits::audit(&arguments).await,
         Access::Token(command) => tokens::run(command).await,
     }
 }
@@ -47,11 +53,8 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
     for (name, rule) in &rules {
         let grants = rule.grants.iter().flat_map(|rule| &rule.allow);
         let prefixes = grants.flat_map(|grant| grant.keys.iter().chain(&grant.locks));
-        for prefix in prefixes.filter(|prefix| prefix.ends_with('*')) {
-            eprintln!(
-                "annulus: `*` in {prefix:?} is not a wildcard; without it, the prefix matches all names that start with it"
-            );
-        }
+        let quotas = rule.limits.iter().flat_map(|rule| &rule.quotas).map(|quota| &quota.keys);
+        prefixes.chain(quotas).for_each(|prefix| warn_of_wildcard(prefix));
         let outcome = before.get(name).map_or("created", |old| if old == rule { "unchanged" } else { "replaced" });
         writeln!(io::stdout(), "{name} {outcome}")?;
     }
@@ -79,18 +82,18 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
                 add_row(&rule.on_request, format!("{allow}, through a sidecar"));
             }
         }
+        if let Some(rule) = &parts.limits {
+            if let Some(rate) = rule.requests_per_second {
+                add_row(&rule.subjects, format!("at most {rate} requests per second for each subject"));
+            }
+            rule.quotas.iter().for_each(|quota| add_row(&[], quota_text(quota)));
+        }
     }
     let text = match arguments.output {
         Format::Json => rules.iter().map(|(name, parts)| (name, parts.to_json())).collect::<Value>().to_string(),
         Format::Text => output::table(&["rule", "subjects", "allow"], &[], &rows).join("\n"),
     };
     Ok(writeln!(io::stdout(), "{text}")?)
-}
-
-/// Puts a name in quotes if a part of it can't be seen.
-fn visible(name: &str) -> String {
-    let quoted = format!("{name:?}");
-    if name.trim() == name && quoted.len() == name.len() + 2 { name.to_owned() } else { quoted }
 }
 
 fn rights_text(can: &[Can]) -> String {
@@ -172,16 +175,5 @@ async fn warn_of_missing_keyspaces(editor: &Editor, rules: &Rules) {
     for (name, keyspace) in named.into_iter().filter(|(_, keyspace)| !existing.contains(keyspace)) {
         let name = visible(name);
         eprintln!("annulus: the keyspace of rule `{name}` does not exist; run `annulus keyspaces create {keyspace}`");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_with_an_invisible_part_is_quoted() {
-        let names = ["Jörg M", "alice ", "alice\u{a0}", "a\u{200b}b"].map(visible);
-        assert_eq!(names, ["Jörg M", r#""alice ""#, r#""alice\u{a0}""#, r#""a\u{200b}b""#]);
     }
 }
