@@ -83,6 +83,7 @@ export interface Gathered {
 }
 
 export interface TopRow extends Field<'name'> {
+  truncated?: boolean;
   keyspace?: string;
   requests_per_second: number;
   writes_per_second: number;
@@ -145,7 +146,7 @@ export interface Usage {
   quotas: Quota[];
 }
 
-export interface AuditEvent extends Field<'key'> {
+export interface AuditEvent extends Field<'key'>, Field<'end'> {
   time: string;
   member: string;
   action: string;
@@ -155,6 +156,7 @@ export interface AuditEvent extends Field<'key'> {
 
 export interface Audit extends Gathered {
   audited: boolean;
+  kept_since?: string;
   events: AuditEvent[];
 }
 

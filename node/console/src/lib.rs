@@ -48,6 +48,7 @@ files![
     "plain_keys.js",
     "ring.js",
     "ring_layout.js",
+    "ring_tracks.js",
     "route.js",
     "session.js",
     "shell.js",

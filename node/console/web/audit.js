@@ -15,11 +15,11 @@ const PAGE_ROWS = 8;
 const ACTIONS = {
   put: 'Put',
   delete: 'Deleted',
-  delete_prefix: 'Deleted prefix',
+  delete_prefix: 'Deleted by prefix',
   delete_range: 'Deleted range',
   touch: 'Changed TTL',
   increment: 'Incremented',
-  update: 'Updated',
+  update: 'Put',
 };
 
 export class AuditLog {
@@ -35,19 +35,20 @@ export class AuditLog {
   /** @param {(key: Bytes) => string} linkOf */
   view(linkOf) {
     const content = loaded(this.poll, 'This token may not see who changed these keys.', (audit) => {
-      const hasOtherKeys = audit.events.some((event) => field(event, 'key') !== this.key);
+      const hasOtherKeys = audit.events.some((event) => field(event, 'key') !== this.key || event.action === 'delete_range');
       const list = this.#pager.view(audit.events, (page) =>
         table('Audit log', page, (event) => ({ key: `${event.time} ${event.member} ${field(event, 'key')}` }), [
           { title: 'Time', class: 'tight', cell: ({ time }) => timeView(time) },
           { title: 'Change', class: 'tight', cell: actionCell },
-          hasOtherKeys && { title: 'Key', cell: (event) => h('a', { href: linkOf(field(event, 'key')) }, name(field(event, 'key'))) },
+          hasOtherKeys && { title: 'Key', cell: (event) => keyCell(event, linkOf) },
           { title: 'Client', cell: ({ client }) => clientView(client) },
         ]),
       );
       const none = audit.audited
         ? 'The audit log has no changes here.'
         : 'Changes here are not recorded. An administrator starts that with `annulus access audit PREFIX`.';
-      return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none))];
+      const since = audit.kept_since && h('p.note', 'The members no longer have all changes before ', timeView(audit.kept_since), '.');
+      return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none)), since];
     });
     return card(this.key === undefined ? 'Who changed these keys' : 'Who changed this key', undefined, content);
   }
@@ -59,4 +60,11 @@ function actionCell({ action, outcome }) {
     badge(action.startsWith('delete') ? 'bad' : 'plain', ACTIONS[action] ?? action),
     outcome !== 'applied' && h('small', 'outcome unknown'),
   ];
+}
+
+/** @param {AuditEvent} event @param {(key: Bytes) => string} linkOf */
+function keyCell(event, linkOf) {
+  const [key, end] = [field(event, 'key'), field(event, 'end')];
+  if (event.action !== 'delete_range') return h('a', { href: linkOf(key) }, name(key));
+  return ['From ', name(key), h('small', end ? ['up to ', name(end)] : 'to the last key')];
 }

@@ -20,7 +20,7 @@ const ACTIONS = { put: badge('plain', 'Put'), delete: badge('bad', 'Deleted'), e
 export class Changes {
   /** The last change of each key, oldest first. @type {Map<Bytes, Change & {time: number, count: number}>} */
   #latest = new Map();
-  /** @type {'Connecting' | 'Live' | 'Sampled' | 'Paused'} */
+  /** @type {'Connecting' | 'Live' | 'Sampled'} */
   #state = 'Connecting';
   /** @type {Failure | undefined} */
   #error;
@@ -43,7 +43,7 @@ export class Changes {
       try {
         await this.#follow(source.watch(prefix, stop.signal), notify);
       } catch (error) {
-        this.#state = stop.signal.aborted ? 'Paused' : 'Connecting';
+        this.#state = 'Connecting';
         this.#error = stop.signal.aborted ? undefined : asFailure(error);
       }
       stop.abort();
@@ -89,7 +89,7 @@ export class Changes {
     const title = this.#state === 'Sampled' ? 'The keys change too fast to show every change.' : undefined;
     return card(
       'Live changes',
-      h('span', { title }, badge(this.#state === 'Live' ? 'good' : 'plain', this.#state)),
+      h('span', { title }, badge(this.#state === 'Live' ? 'good' : 'plain', isLive() ? this.#state : 'Paused')),
       this.#error && this.#error.status !== 0 && notice('warn', prose(this.#error.message)),
       rows.length > 0 ? list : empty('Changes appear here while this page is open.'),
     );

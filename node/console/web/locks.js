@@ -56,9 +56,9 @@ function leaseView({ left_ms, ttl_ms }, ageMs) {
   return h('div.meter', { title: `of ${duration(ttl_ms)}` }, bar(leftMs / ttl_ms), h('span.long', duration(leftMs)));
 }
 
-/** @param {Poll<unknown>} poll */
+/** The times stop after a failure, because the holder may have renewed its lease since. @param {Poll<unknown>} poll */
 function ageOf(poll) {
-  return Math.max(now() - poll.time, 0);
+  return poll.error ? 0 : Math.max(now() - poll.time, 0);
 }
 
 class LockList {

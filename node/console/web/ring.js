@@ -1,10 +1,10 @@
-// The ring as a picture. The outer track has the leader of each partition, and the thin tracks have its other replicas. The members are
-// inside, in the sectors of their zones. All arcs of one colour form one path, so 4,096 partitions need only a few elements.
+// The ring as a picture: the partitions outside, and the members inside, in the sectors of their zones.
 
 import { h, memo } from './dom.js';
 import { count, plural, some } from './format.js';
 import { COLOURS, conditionOf } from './members.js';
 import { MAX_NAMED_MEMBERS, angleOf, arc, coordinates, layOut, point } from './ring_layout.js';
+import { MAX_COLUMNS, outline, partitionAt, tracks } from './ring_tracks.js';
 
 /** @import { Ring } from '../api.js' */
 /** @import { MemberState } from './members.js' */
@@ -14,9 +14,6 @@ import { MAX_NAMED_MEMBERS, angleOf, arc, coordinates, layOut, point } from './r
 /** @typedef {ReturnType<typeof layOut>} Layout */
 
 const EXTENT = 216;
-const [LEADER_RADIUS, LEADER_WIDTH] = [192, 20];
-const [FOLLOWERS_RADIUS, FOLLOWERS_WIDTH] = [180, 18];
-const MARK_RADIUS = 209;
 const [ZONE_RADIUS, ZONE_WIDTH, ZONE_LABEL_RADIUS] = [102, 104, 143];
 const MAX_ARROWS = 48;
 const MAX_LABEL_LENGTH = 12;
@@ -49,7 +46,8 @@ export class RingPicture {
       role: 'img',
       tabindex: 0,
       'aria-label': `Ring of ${plural(ring.partitions, 'partition')}. The arrow keys choose one.`,
-      onpointermove: (/** @type {PointerEvent & {currentTarget: Element}} */ event) => (this.#partition = partitionAt(event, ring)),
+      onpointermove: (/** @type {PointerEvent & {currentTarget: Element}} */ event) =>
+        (this.#partition = partitionAt(placeOf(event), ring.partitions)),
       onpointerleave: () => (this.#partition = undefined),
       onblur: () => (this.#partition = undefined),
       onkeydown: (/** @type {KeyboardEvent} */ event) => {
@@ -68,7 +66,7 @@ export class RingPicture {
       h('text.total', { y: 2 }, count(ring.partitions)),
       h('text.unit', { y: 18 }, ring.partitions === 1 ? 'partition' : 'partitions'),
     ];
-    const pointer = partition !== undefined && h('path.pointer', { d: wedge(partition, ring.partitions) });
+    const pointer = partition !== undefined && h('path.pointer', { d: outline(partition, ring.partitions) });
     const caption = partition === undefined ? selected && describeMember(selected) : describePartition(ring, members, partition);
     return h(
       'figure.ring',
@@ -78,56 +76,11 @@ export class RingPicture {
   }
 }
 
-/** @param {PointerEvent & {currentTarget: Element}} event @param {Ring} ring */
-function partitionAt(event, ring) {
-  const box = event.currentTarget.getBoundingClientRect();
+/** @param {PointerEvent & {currentTarget: Element}} event @returns {Point} */
+function placeOf({ currentTarget, clientX, clientY }) {
+  const box = currentTarget.getBoundingClientRect();
   const scale = (2 * EXTENT) / Math.min(box.width, box.height);
-  const place = { x: (event.clientX - box.left - box.width / 2) * scale, y: (event.clientY - box.top - box.height / 2) * scale };
-  const radius = Math.hypot(place.x, place.y);
-  return radius > FOLLOWERS_RADIUS - FOLLOWERS_WIDTH && radius < EXTENT ? Math.floor(angleOf(place) * ring.partitions) : undefined;
-}
-
-/** The outline of a partition. @param {number} partition @param {number} partitions */
-function wedge(partition, partitions) {
-  const [from, to] = [partition / partitions, (partition + 1) / partitions];
-  return `${arc(LEADER_RADIUS + LEADER_WIDTH / 2 + 1, from, to)}L${arc(FOLLOWERS_RADIUS - FOLLOWERS_WIDTH, to, from).slice(1)}z`;
-}
-
-/** @param {Ring} ring @param {Members} members @param {string | undefined} selected */
-function tracks(ring, members, selected) {
-  const followerTracks = Math.max(ring.replication_factor - 1, ...ring.assignments.map(({ replicas }) => replicas.length - 1), 1);
-  const pitch = Math.min(FOLLOWERS_WIDTH / followerTracks, 8);
-  const gap = ring.partitions > 1 && ring.partitions <= 256 ? 0.0006 : 0;
-  /** @type {Map<string, {width: number, d: string}>} */
-  const paths = new Map();
-  /** @type {(classes: string, radius: number, width: number, partition: number, minAngle?: number) => void} */
-  const add = (classes, radius, width, partition, minAngle = 0) => {
-    const [middle, half] = [(partition + 0.5) / ring.partitions, Math.max(0.5 / ring.partitions - gap, minAngle / 2)];
-    paths.set(classes, { width, d: (paths.get(classes)?.d ?? '') + arc(radius, middle - half, middle + half) });
-  };
-  /** @type {(id: string | null, role: string, radius: number, width: number, partition: number) => void} */
-  const addReplica = (id, role, radius, width, partition) => {
-    const member = members.get(id ?? '');
-    const emphasis = selected === undefined ? '' : id === selected ? 'chosen' : 'dimmed';
-    const colour = member && member.error === undefined ? member.colour : 'absent';
-    add(`${role} ${colour} ${emphasis}`, radius, width, partition, id === selected ? 0.002 : 0);
-  };
-  for (const { partition, replicas, leader } of ring.assignments) {
-    addReplica(leader, 'leader', LEADER_RADIUS, LEADER_WIDTH, partition);
-    const followers = replicas.filter((id) => id !== leader).slice(0, followerTracks);
-    followers.forEach((id, track) => addReplica(id, 'follower', FOLLOWERS_RADIUS - (track + 0.5) * pitch, 0.8 * pitch, partition));
-  }
-  for (const { partition } of ring.moves) if (partition !== null) add('mark moving', MARK_RADIUS, 7, partition, 0.003);
-  for (const { partition, leader, leaderless } of ring.assignments) {
-    if (leader === null) add(`mark ${leaderless ? 'bad' : 'warn'}`, MARK_RADIUS, 9, partition, 0.006);
-  }
-  // Smoothing would mix the colours of arcs that are narrower than a pixel.
-  const rendering = { 'shape-rendering': ring.partitions > 512 ? 'crispEdges' : undefined };
-  return h(
-    'g.tracks',
-    rendering,
-    [...paths].map(([classes, { width, d }]) => h('path', { key: classes, class: classes, 'stroke-width': width, d })),
-  );
+  return { x: (clientX - box.left - box.width / 2) * scale, y: (clientY - box.top - box.height / 2) * scale };
 }
 
 /** @param {Sector} sector @param {number} index */
@@ -208,8 +161,8 @@ function legend(ring, members) {
   const item = (/** @type {string} */ kind, /** @type {string} */ text) => h('span.legend', h('span.swatch', { class: kind }), text);
   return [
     item('thick', members.size <= COLOURS ? 'Leader' : 'Leader, by zone'),
-    item('thin', 'Other replicas'),
-    members.size <= MAX_NAMED_MEMBERS && item('round', 'Member, with its leaders'),
+    ring.partitions <= MAX_COLUMNS && item('thin', 'Other replicas'),
+    members.size <= MAX_NAMED_MEMBERS && item('round', 'Partitions led'),
     ring.moves.length > 0 && item('moving', 'Moving'),
     ring.assignments.some(({ leader }) => leader === null) && item('bad', 'No leader'),
   ];

@@ -9,7 +9,6 @@ import { Pager, badge, bar, card, clientView, empty, loaded, missingNotice, name
 import { keyLink, link } from './route.js';
 
 /** @import { Slow, SlowRequest, Top, TopList, TopRow } from '../api.js' */
-/** @import { Bytes } from './bytes.js' */
 /** @import { Store } from './store.js' */
 
 const [TOP_INTERVAL_MS, SLOW_INTERVAL_MS] = [2000, 5000];
@@ -72,6 +71,7 @@ function target(list, row, own) {
   const [bytes, page] = [field(row, 'name'), row.keyspace === undefined ? 'keys' : 'keyspace'];
   if (list === 'keyspaces') return bytes === own ? link('keyspace') : undefined;
   if (list === 'subjects' || (row.keyspace !== undefined && row.keyspace !== own)) return undefined;
+  if (row.truncated) return link(list === 'locks' ? 'locks' : page, { prefix: bytes });
   return list === 'locks' ? link('locks', { lock: bytes }) : list === 'prefixes' ? link(page, { prefix: bytes }) : keyLink(page, bytes);
 }
 
@@ -116,14 +116,14 @@ function slowTable(requests) {
 
 /** @param {SlowRequest} request */
 function requestCell(request) {
-  /** @type {Bytes} */
   const subject = field(request, 'name');
   const { operation, status = 0, keyspace, traceparent } = request;
   return [
     subject ? name(subject) : h('span.name', operation),
     status >= 400 && [' ', badge(status >= 500 ? 'bad' : 'plain', status)],
     subject && h('small', operation, keyspace && ` in the keyspace ${keyspace}`),
-    traceparent && h('small.name', { title: 'traceparent' }, traceparent),
+    traceparent && h('small.name.wide', { title: 'traceparent' }, traceparent),
+    h('small.narrow', PHASES.map((phase) => `${phase.title} ${latency(request[phase.field])}`).join(', ')),
   ];
 }
 
