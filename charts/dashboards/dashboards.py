@@ -27,9 +27,9 @@ NEXT_STEPS = """\
 | question | command |
 | --- | --- |
 | What is wrong? | `kubectl annulus status $cluster -n $namespace` |
-| What causes the load? | `kubectl annulus top $cluster -n $namespace` |
-| What uses the space? | `kubectl annulus usage $cluster -n $namespace` |
-| Why are requests slow? | `kubectl annulus slow $cluster -n $namespace` |
+| What causes the load? | `kubectl annulus top --cluster $cluster -n $namespace` |
+| What uses the space? | `kubectl annulus usage --cluster $cluster -n $namespace` |
+| Why are requests slow? | `kubectl annulus slow --cluster $cluster -n $namespace` |
 """
 
 
@@ -91,7 +91,7 @@ def store_health(board: Dashboard) -> None:
         stat("Requests", "Requests of clients in both APIs.", total, field("reqps"), "None"),
         stat(
             "Failed requests",
-            "Share of responses with a status of 500 or more. This includes full disks and quotas.",
+            "Share of responses with a status of 500 or more. Quotas and rate limits are not included.",
             f"({failed} or 0 * {total}) / ({total} > 0)",
             field("percentunit", {0.001: "orange", 0.01: "red"}, "green"),
             "No requests",

@@ -19,7 +19,7 @@ from reused import store_program
 PROGRAMS = {"annulus/operator": "annulus-operator", "annulus/node": "annulus"}
 CLAIM_BYTES = 1 << 30
 HOSTS_BYTES = 16 * 1024
-STEP_SECONDS = 0.3
+STEP_SECONDS = 0.5
 
 
 def isolate(folder: Path) -> None:

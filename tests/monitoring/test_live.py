@@ -95,7 +95,7 @@ class Live(unittest.TestCase):
         keys = iter(range(1_000_000))
         self.world.until(
             "the quota rejects a write",
-            lambda: any(fetch("PUT", f"{SIDECAR}/v1/kv/{quote(QUOTA_PREFIX)}{next(keys)}", "").status == 507 for _ in range(QUOTA_KEYS)),
+            lambda: any(fetch("PUT", f"{SIDECAR}/v1/kv/{quote(QUOTA_PREFIX)}{next(keys)}", "").status == 403 for _ in range(QUOTA_KEYS)),
         )
         self.fires("AnnulusQuotaNearlyFull", namespace=SECURE, cluster=STORE, prefix=QUOTA_PREFIX, resource="keys")
         self.assertIn("annulus usage", self.fires("AnnulusRequestsLimited", namespace=SECURE, limit="keys")["annotations"]["description"])
@@ -110,6 +110,9 @@ class Live(unittest.TestCase):
 
     def test_mistakes_in_resources_fire_alerts(self) -> None:
         api = self.world.api
+        # The operator looks for such pods once a minute, so a later test waits for the alert.
+        containers = [{"name": "application", "image": "application"}]
+        api.create("Pod", SECURE, "early", {"metadata": {"annotations": {"annulus.dev/inject": STORE}}, "spec": {"containers": containers}})
         api.create("StorageKeyspace", OPEN, "orphan", {"spec": {"cluster": "unknown"}})
         api.create("StorageCluster", OPEN, "unbound", {"spec": {"storage": {"storageClassName": "unknown"}}})
         spec = {"tls": {"certificateLifetime": "1d"}, "security": {"tokens": [{"user": "alice", "secretName": "unknown"}]}}
@@ -159,7 +162,8 @@ class Live(unittest.TestCase):
         self.world.collect_metrics()
 
     def test_killed_members_fire_alerts(self) -> None:
-        first, second, _ = (pod["metadata"]["name"] for pod in self.world.members(SECURE))
+        *others, last = self.world.members(SECURE)
+        first, second = (pod["metadata"]["name"] for pod in others)
         self.world.kubelet.down |= {first}
         self.fires("AnnulusQuorumAtRisk", namespace=SECURE, cluster=STORE)
         self.fires("AnnulusDegraded", namespace=SECURE, cluster=STORE)
@@ -169,8 +173,13 @@ class Live(unittest.TestCase):
         self.fires("AnnulusNotAvailable", namespace=SECURE, cluster=STORE)
         self.shows("State", 3)
         self.shows("Unavailable stores", 1)
+        token = self.world.token("default")
+        self.world.until("a read fails", lambda: self.world.get_secure(last, "/v1/kv/a?timeout=500ms", token).status >= 500)
         self.world.kubelet.down -= {first, second}
         self.ends("AnnulusNotAvailable", namespace=SECURE)
+
+    def test_a_pod_without_its_sidecar_fires_an_alert(self) -> None:
+        self.fires("AnnulusSidecarsMissing", namespace=SECURE, cluster=STORE)
 
     def test_killed_operators_fire_an_alert(self) -> None:
         self.world.kubelet.down |= {RELEASE}

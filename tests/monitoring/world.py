@@ -6,6 +6,7 @@ import secrets
 import shutil
 import tempfile
 import threading
+import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
@@ -29,8 +30,10 @@ QUOTA_KEYS = 20
 # Prometheus rejects the whole scrape unless the member escapes this label.
 QUOTA_PREFIX = 'orders "a\\b"/'
 SIDECAR, SIDECAR_ETCD = "http://127.0.0.1:7070", "http://127.0.0.1:2379"
-WAIT_SECONDS = 90
-LOAD_PAUSE_SECONDS = 0.25
+WAIT_SECONDS = 120
+WAKE_SECONDS = 3
+POLL_SECONDS = 0.4
+LOAD_PAUSE_SECONDS = 0.5
 
 VALUES = {
     "metrics": {
@@ -76,10 +79,12 @@ class World:
         self.kubelet = Kubelet(self.api, self.folder)
         stack.callback(self.kubelet.stop)
         self._prometheus: Prometheus | None = None
+        self._last_wake = 0.0
         self._token = secrets.token_hex(32)
         self._install_operator()
         self._create_stores()
         self._start_application()
+        self.collect_metrics()
         self._prometheus = Prometheus(self.chart, self.api, self.folder)
         stack.callback(self._prometheus.process.wait)
         stack.callback(self._prometheus.process.kill)
@@ -96,15 +101,15 @@ class World:
 
     def until(self, what: str, condition: Callable[[], T | None]) -> T:
         """Waits for a condition, and keeps the targets of Prometheus up to date. A failure describes the cluster."""
-        pause = threading.Event()
 
         def attempt() -> T | None:
             if self.kubelet.error:
                 raise self.kubelet.error
             if self._prometheus:
                 self._prometheus.discover()
+                self._wake_operator()
             result = condition()
-            pause.wait(0 if result else 0.3)
+            time.sleep(0 if result else POLL_SECONDS)
             return result
 
         try:
@@ -112,6 +117,13 @@ class World:
         except AssertionError as error:
             error.add_note(self._describe())
             raise
+
+    def _wake_operator(self) -> None:
+        """Starts a round. Otherwise the operator would notice some changes of a settled store only after a minute."""
+        now = time.monotonic()
+        if now > self._last_wake + WAKE_SECONDS:
+            self._last_wake = now
+            self.api.patch("StorageCluster", SECURE, STORE, {"metadata": {"annotations": {"wake": str(now)}}})
 
     def _describe(self) -> str:
         lines = [f"{log.name}: {log.read_text()[-400:]}" for log in sorted(self.folder.glob("*.log"))]

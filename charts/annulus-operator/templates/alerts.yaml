@@ -198,7 +198,7 @@ spec:
         severity: warning
       annotations:
         summary: {{ "The prefix {{ $labels.prefix | printf `%q` }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.resource }}" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusQuotaNearlyFull" "When the quota is used up, writes under the prefix fail with 507, but reads and deletes still work. Delete keys, or raise the quota in its StorageAccess. Run `kubectl annulus usage {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see what uses the space.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusQuotaNearlyFull" "When the quota is used up, writes under the prefix fail with 403, but reads and deletes still work. Delete keys, or raise the quota in its StorageAccess. Run `kubectl annulus usage --cluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see what uses the space.") | nindent 8 }}
     # `for` is longer than the range, so a single burst does not fire the alert.
     - alert: AnnulusRequestsLimited
       expr: sum by (namespace, cluster, limit) (rate(annulus_limit_rejections_total[5m])) > 0
@@ -207,7 +207,7 @@ spec:
         severity: warning
       annotations:
         summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} keeps rejecting requests that exceed a limit on {{ $labels.limit }}" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusRequestsLimited" "Slow the client down, delete keys, or raise the limit in its StorageAccess. Run `kubectl annulus {{ if eq $labels.limit `requests` }}top{{ else }}usage{{ end }} {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to find the client or the prefix.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusRequestsLimited" "Slow the client down, delete keys, or raise the limit in its StorageAccess. Run `kubectl annulus {{ if eq $labels.limit `requests` }}top{{ else }}usage{{ end }} --cluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to find the client or the prefix.") | nindent 8 }}
     - alert: AnnulusMembersNotScraped
       expr: max by (namespace, cluster) (up{job="annulus"}) == 0 and on (namespace, cluster) (annulus_operator_cluster_condition{condition="Available"} == 1)
       for: 15m
