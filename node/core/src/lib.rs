@@ -32,6 +32,7 @@ pub mod map;
 pub mod message;
 pub mod moment;
 pub mod partition;
+pub mod phases;
 pub mod recovery;
 pub mod replica;
 pub mod request;

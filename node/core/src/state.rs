@@ -50,7 +50,7 @@ pub struct Error {
 }
 
 /// Callback of `range`. Returning `Break` ends the iteration.
-pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+pub type Visit<'a, T = [u8]> = &'a mut dyn FnMut(&[u8], &T) -> ControlFlow<()>;
 
 /// The records of a lane's groups. Synchronous; the caller is the only writer. No key may start with the byte 0xff.
 pub trait State {
@@ -67,6 +67,10 @@ pub trait State {
     fn delete(&mut self, table: TableId, key: Bytes);
     /// Visits the records with `from <= key < to` in key order (to the table's end when `to` is `None`).
     fn range(&self, table: TableId, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error>;
+    /// Like [`State::range`], but visits only the size of each record. It need not read large values.
+    fn sizes(&self, table: TableId, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> Result<(), Error> {
+        self.range(table, from, Some(to), &mut |key, value| visit(key, &value.len()))
+    }
     /// Deletes every record of a table.
     fn clear(&mut self, table: TableId);
     /// Returns a point-in-time view of the table.

@@ -6,6 +6,7 @@
 //!           stored (redb)
 //! ```
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::iter::Peekable;
@@ -213,15 +214,35 @@ impl<'a> Layers<'a> {
     }
 
     pub(super) fn range(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error> {
+        let read = |stored: &StoredTable, merge: Visit<'_>| match to {
+            None if self.reads_disk => stored.range_on_disk(from, merge),
+            _ => stored.range(from, to, merge),
+        };
+        self.merge(from, to, |value| &value[..], read, visit)
+    }
+
+    pub(super) fn sizes(&self, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> Result<(), Error> {
+        self.merge(from, Some(to), Bytes::len, |stored, merge| stored.sizes(from, to, merge), visit)
+    }
+
+    /// Visits the records that `read` finds, and the changes. `convert` gives a changed value the form of a stored one.
+    fn merge<T: ?Sized, V: Borrow<T>>(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        convert: impl Fn(&'a Bytes) -> V,
+        read: impl FnOnce(&StoredTable, Visit<'_, T>) -> Result<(), Error>,
+        visit: Visit<'_, T>,
+    ) -> Result<(), Error> {
         if to.is_some_and(|to| to <= from) {
             return Ok(());
         }
         let mut changes = Changes::new(self.newer, self.older, from, to).peekable();
         if let Some(stored) = self.stored {
             let mut stopped = false;
-            let merge = &mut |key: &[u8], stored_value: &[u8]| {
+            let merge = &mut |key: &[u8], stored_value: &T| {
                 while let Some((changed, value)) = changes.next_if(|(changed, _)| changed[..] <= *key) {
-                    let stop = value.as_ref().is_some_and(|value| visit(changed, value).is_break());
+                    let stop = value.as_ref().is_some_and(|value| visit(changed, convert(value).borrow()).is_break());
                     if stop || changed[..] == *key {
                         stopped = stop;
                         return if stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
@@ -231,16 +252,13 @@ impl<'a> Layers<'a> {
                 stopped = next.is_break();
                 next
             };
-            match to {
-                None if self.reads_disk => stored.range_on_disk(from, merge)?,
-                _ => stored.range(from, to, merge)?,
-            }
+            read(stored, merge)?;
             if stopped {
                 return Ok(());
             }
         }
         for (key, value) in changes {
-            if value.as_ref().is_some_and(|value| visit(key, value).is_break()) {
+            if value.as_ref().is_some_and(|value| visit(key, convert(value).borrow()).is_break()) {
                 break;
             }
         }

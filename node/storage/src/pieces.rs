@@ -123,6 +123,11 @@ impl<'a> Head<'a> {
         ((!checksum(key, head)).to_le_bytes() == *mark).then_some(decoded)
     }
 
+    /// Returns the size of the whole value.
+    pub(super) fn bytes(self) -> usize {
+        self.bytes as usize
+    }
+
     /// Returns the value, or `None` if a piece is missing or wrong. `append` adds the content of one piece.
     pub(super) fn join<E>(
         &self,

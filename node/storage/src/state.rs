@@ -115,6 +115,10 @@ impl State for LaneState {
         self.layers(table).range(from, to, visit)
     }
 
+    fn sizes(&self, table: TableId, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> Result<(), Error> {
+        self.layers(table).sizes(from, to, visit)
+    }
+
     fn clear(&mut self, table: TableId) {
         self.active.clear(table);
     }

@@ -157,6 +157,24 @@ impl StoredTable {
         })
     }
 
+    /// Visits the sizes of the records with `from <= key < to`. It reads no piece.
+    pub(super) fn sizes(&self, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> std::result::Result<(), StateError> {
+        Reading::Stored(Arc::clone(&self.damage)).during(|| {
+            let mut records = self.checked(self.records.range_owned::<&[u8]>(from..to))?;
+            while let Some((key, stored)) = self.checked(records.next().transpose())? {
+                let (key, stored) = (key.value(), stored.value());
+                if is_reserved(key) {
+                    break;
+                }
+                let bytes = unseal(key, stored).map(<[u8]>::len).or_else(|| Head::decode(key, stored).map(Head::bytes));
+                if visit(key, &bytes.ok_or_else(|| self.wrong_checksum())?).is_break() {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Visits the records with `from <= key` in key order. Reads every page from the device, also if it is cached.
     pub(super) fn range_on_disk(&self, from: &[u8], visit: Visit<'_>) -> std::result::Result<(), StateError> {
         let trees = Trees { reads_device: true, ..self.store.trees() };
@@ -205,10 +223,13 @@ impl StoredTable {
             return Ok(Cow::Borrowed(value));
         }
         let joined = Head::decode(key, stored).map(|head| head.join(key, append)).transpose()?;
-        joined.flatten().map(Cow::Owned).ok_or_else(|| {
-            // The text has no key, because the status shows it to subjects that may not read keys.
-            let reason = || format!("a record in `{}` does not have its checksum", self.store.path);
-            StateError { group: self.table.group, reason: self.damage.get_or_init(reason).clone() }
-        })
+        joined.flatten().map(Cow::Owned).ok_or_else(|| self.wrong_checksum())
+    }
+
+    /// Marks the table as damaged.
+    fn wrong_checksum(&self) -> StateError {
+        // The text has no key, because the status shows it to subjects that may not read keys.
+        let reason = || format!("a record in `{}` does not have its checksum", self.store.path);
+        StateError { group: self.table.group, reason: self.damage.get_or_init(reason).clone() }
     }
 }

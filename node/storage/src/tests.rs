@@ -192,6 +192,10 @@ impl Pair {
             assert_eq!(all(&self.lane.state, table), expected);
             let part = |state: &dyn State| collect(|visit| state.range(table, &key(13), Some(&key(7)), visit));
             assert_eq!(part(&self.lane.state), part(&self.model));
+            let sizes = |state: &dyn State| {
+                collect(|visit| state.sizes(table, &key(13), &key(7), &mut |key, size| visit(key, &size.to_le_bytes())))
+            };
+            assert_eq!(sizes(&self.lane.state), sizes(&self.model));
             for place in 0..24 {
                 let (found, wanted) = (self.lane.state.get(table, &key(place)), self.model.get(table, &key(place)));
                 assert_eq!(found, wanted);

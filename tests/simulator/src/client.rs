@@ -373,6 +373,9 @@ impl Client {
             Reply::Moment(_) | Reply::Restore(_) | Reply::Check(_) | Reply::Keyspace(_) => {
                 return Err(RunError::BadResponse("a key-value client received a backup response"));
             }
+            Reply::Usage(_) | Reply::Slow(..) => {
+                return Err(RunError::BadResponse("a key-value client received a measurement"));
+            }
             Reply::ScanMany(_) => return Err(RunError::BadResponse("a key-value client received a merged page")),
             Reply::Map(_)
             | Reply::Changed(_)

@@ -543,6 +543,7 @@ impl<S: State> Lane<S> {
             mut sends,
             gated,
             replies,
+            holds,
             writes,
             readies,
             leaders,
@@ -574,7 +575,7 @@ impl<S: State> Lane<S> {
         };
         let mut outdated = std::mem::take(&mut self.outdated);
         outdated.retain(|member| *member != self.settings.member);
-        Ok(Output { sends, replies, writes, leaders, map, outdated, abandoned })
+        Ok(Output { sends, replies, holds, writes, leaders, map, outdated, abandoned })
     }
 
     /// Updates the state for a checkpoint and returns the base, the first record of the new WAL segment. Call this

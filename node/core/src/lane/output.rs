@@ -23,6 +23,7 @@ use annulus_types::id::{GroupId, MemberId, RequestId};
 use crate::map::Map;
 use crate::message::PeerMessage;
 use crate::partition::txn::Pointer;
+use crate::phases::Hold;
 use crate::replica::{GroupWrite, LeaderChange};
 use crate::request::Reply;
 
@@ -33,6 +34,8 @@ pub struct Output {
     pub sends: Vec<(MemberId, PeerMessage)>,
     /// Replies to send now.
     pub replies: Vec<(RequestId, Reply)>,
+    /// Requests that a transaction has started or stopped to block, in that order. They only explain slow requests.
+    pub holds: Vec<(RequestId, Hold)>,
     /// Writes to persist after those of all earlier rounds. The runtime then passes the [`Durable`] to the lane.
     pub writes: Option<Writes>,
     /// Groups whose leader, as this member sees it, has changed.

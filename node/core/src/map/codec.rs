@@ -146,4 +146,4 @@ pub(super) fn read_move(reader: &mut Reader) -> Result<Move> {
 }
 
 /// The highest level that this release supports. It also supports all lower levels.
-pub const SUPPORTED: u16 = 14;
+pub const SUPPORTED: u16 = 15;

@@ -25,6 +25,7 @@
 //! | 12 | [keyspaces](crate::partition::keyspace) |
 //! | 13 | fourth rules of partitions: a full keyspace accepts puts that don't enlarge it |
 //! | 14 | imports of keyspaces; rules for keyspaces that clients select by name; disks in reports, and [exchanges of replicas](super::balance) |
+//! | 15 | requests for [usage](crate::partition::usage); the [phases](crate::phases) of slow requests in replies; limits and audited prefixes in the policy |
 
 pub use super::codec::SUPPORTED;
 
@@ -40,6 +41,8 @@ use crate::map::model::Map;
 pub const LARGE_STORE_LEVEL: u16 = 9;
 /// The level from which all members can continue a reset from its ids.
 pub const RESET_IDS_LEVEL: u16 = 10;
+/// The level from which members measure usage, enforce limits, and report the phases of slow requests.
+pub const INSIGHT_LEVEL: u16 = 15;
 
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;

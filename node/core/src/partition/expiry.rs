@@ -12,6 +12,7 @@ use crate::partition::record::{
     EXPIRIES, FENCE_EXPIRY, FINISHED_TXN_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, VALUE_EXPIRY, Value, expiry_key,
     split_expiry_key,
 };
+use crate::partition::usage::Amount;
 use crate::state::State;
 
 /// Maximum number of records that one `Expire` entry removes.
@@ -43,7 +44,7 @@ impl Partition {
                     }
                     VALUE_EXPIRY => {
                         self.save_for_moments(state, &record)?;
-                        self.meta.bytes -= self.size_of(state, &record)?;
+                        self.subtract_expired(state, &record)?;
                         self.meta.deletions += 1;
                         self.note_change(Space::Keys, &record, Effect::Delete { version: index, is_expired: true });
                     }
@@ -148,10 +149,14 @@ impl Partition {
         Ok(())
     }
 
-    /// Bytes of the key and the value in a value record.
-    fn size_of(&self, state: &dyn State, record_key: &[u8]) -> Result<u64, Error> {
+    /// Removes a key that expires from the size of the partition, and from its counters.
+    fn subtract_expired(&mut self, state: &dyn State, record_key: &[u8]) -> Result<(), Error> {
         let record = state.get(self.table, record_key)?.map(Value::decode).transpose();
-        let record = record.map_err(|source| self.damaged(source))?;
-        Ok(record.map_or(0, |value| (record_key.len() - 1 + value.item.value.len()) as u64))
+        let Some(value) = record.map_err(|source| self.damaged(source))? else { return Ok(()) };
+        let (key, value_bytes) = (&record_key[1..], value.item.value.len());
+        self.meta.bytes -= (key.len() + value_bytes) as u64;
+        let old = Amount::of_key(key.len(), value_bytes, value.deadline_ms.is_some());
+        self.counters.replace(key, old, Amount::default());
+        Ok(())
     }
 }

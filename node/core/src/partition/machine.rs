@@ -17,6 +17,8 @@ use crate::partition::record::{
     EXPIRIES, IDEMPOTENCY_EXPIRY, Idempotency, META, Meta, VALUE, VALUE_EXPIRY, Value, expiry_key, idempotency_key,
     split_expiry_key, value_key,
 };
+use crate::partition::usage::counters::Counters;
+use crate::partition::usage::request::Amount;
 use crate::partition::{check, keyspace, lock, moment, restore, txn};
 use crate::state::{State, TableId, Visit};
 use crate::{codec, state};
@@ -99,6 +101,7 @@ pub struct Partition {
     pub(super) restore: restore::Progress,
     pub(super) checks: check::Progress,
     pub(super) keyspaces: keyspace::Directory,
+    pub(super) counters: Counters,
 }
 
 impl Partition {
@@ -126,6 +129,7 @@ impl Partition {
             restore: restore::Progress::default(),
             checks: check::Progress::default(),
             keyspaces: keyspace::Directory::default(),
+            counters: Counters::default(),
         };
         partition.checks = partition.load_checks(state)?;
         partition.moments = partition.load_moments(state)?;
@@ -485,6 +489,10 @@ impl Partition {
             state.put(self.table, expiry_key(VALUE_EXPIRY, deadline_ms, &record_key), Bytes::new());
             self.next_expiry_ms = self.next_expiry_ms.min(deadline_ms);
         }
+        let key = &record_key[1..];
+        let old = current.as_ref().map(|old| Amount::of_key(key.len(), old.item.value.len(), earlier_ms.is_some()));
+        let new = value.map(|value| Amount::of_key(key.len(), value.len(), deadline_ms.is_some()));
+        self.counters.replace(key, old.unwrap_or_default(), new.unwrap_or_default());
         Ok(match value {
             Some(value) => {
                 self.meta.bytes += size(value);

@@ -11,6 +11,7 @@
 //! `command` defines the operations on keys, `lock` the locks and `txn` the transactions. `entry` is the log format and
 //! `record` the stored format. `fencing` rejects writes of former lock holders. `moment` keeps earlier states readable,
 //! `restore` loads a backup, and `check` compares the replicas. `keyspace` has the data model of etcd.
+//! `usage` counts the keys under prefixes.
 //!
 //! # Invariants
 //!
@@ -45,6 +46,7 @@ mod released;
 pub mod restore;
 mod tallies;
 pub mod txn;
+pub mod usage;
 mod write_back;
 
 pub use annulus_types::key::*;

@@ -228,7 +228,9 @@ impl Meta {
 }
 
 /// Maximum size of the header of a [`Value`] record: format version, key version and deadline.
-const HEAD_BYTES: usize = 1 + 8 + 1 + 8;
+const HEAD_BYTES: usize = PLAIN_HEAD_BYTES + 8;
+/// Size of that header without a deadline.
+pub(super) const PLAIN_HEAD_BYTES: usize = 1 + 8 + 1;
 
 impl Value {
     pub(super) fn encode(version: u64, deadline_ms: Option<u64>, value: &[u8]) -> Bytes {

@@ -58,6 +58,7 @@ mod snapshot;
 mod stored_log;
 mod stream;
 mod txn_queues;
+mod usage;
 mod watchers;
 mod watching;
 mod write;

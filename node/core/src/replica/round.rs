@@ -4,6 +4,7 @@ use annulus_types::id::{GroupId, MemberId, RequestId};
 
 use crate::message::PeerMessage;
 use crate::partition::txn;
+use crate::phases::Hold;
 use crate::replica::pace::Pace;
 use crate::replica::write::GroupWrite;
 use crate::request::Reply;
@@ -15,6 +16,8 @@ pub struct Round {
     /// Messages that must wait until this round's writes are durable.
     pub(crate) gated: Vec<(MemberId, PeerMessage)>,
     pub(crate) replies: Vec<(RequestId, Reply)>,
+    /// Requests that a transaction has started or stopped to block.
+    pub(crate) holds: Vec<(RequestId, Hold)>,
     pub(crate) writes: Vec<GroupWrite>,
     /// The number of Raft's `Ready` for each group that wrote.
     pub(crate) readies: Vec<(GroupId, Option<u64>)>,

@@ -9,7 +9,8 @@ use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::group::LogPosition;
 use crate::map::policy::POLICY_LEVEL;
-use crate::partition::{Command, Entry, Outcome, Page, Rules, check, keyspace, lock, moment, txn};
+use crate::partition::{Command, Entry, Outcome, Page, Rules, check, keyspace, lock, moment, txn, usage};
+use crate::phases::Hold;
 use crate::replica::blocked::{Admission, admission_of};
 use crate::replica::error::Error;
 use crate::replica::finish_queue::{Waiting, may_wait};
@@ -87,6 +88,14 @@ impl Replica {
             round.replies.push((id, known.unwrap_or(Reply::Refused(refusal))));
             return Ok(());
         }
+        if let Operation::Usage(usage::Request::Count(prefixes)) = &request.operation
+            && !self.is_rejected_by_restore(&request.operation)
+            && let Machine::Partition(partition) = &mut self.machine
+        {
+            // Counters are a second old when they are used, so they need no lease.
+            round.replies.push((id, Reply::Usage(usage::Response::Counts(partition.count_prefixes(state, prefixes)?))));
+            return Ok(());
+        }
         if self.waits_for_pause(now, &request.operation) {
             self.write_pause.push(request);
             return Ok(());
@@ -127,6 +136,7 @@ impl Replica {
                 }
                 Admission::Blocked(resource) => {
                     self.txns.finish_queue.mark_due();
+                    round.holds.push((id, Hold::Started));
                     self.txns.blocked.push(request, resource);
                     return Ok(());
                 }
@@ -457,6 +467,7 @@ impl Replica {
                 let is_next = !self.txns.proposed_holds.takes(&resource)
                     || self.immediate_failure(now, operation, state)?.is_some();
                 if is_next && let Some(request) = self.txns.blocked.take(number) {
+                    round.holds.push((request.id, Hold::Ended));
                     self.request(now, request, state, round)?;
                 }
             }
@@ -480,6 +491,7 @@ impl Replica {
             let Some(operation) = self.txns.blocked.operation(number) else { continue };
             if self.immediate_failure(now, operation, state)?.is_some() {
                 let Some(request) = self.txns.blocked.take(number) else { continue };
+                round.holds.push((request.id, Hold::Ended));
                 self.request(now, request, state, round)?;
             }
         }
@@ -606,6 +618,7 @@ impl Replica {
             {
                 let Read { request: id, deadline, operation } = read;
                 self.txns.finish_queue.mark_due();
+                round.holds.push((id, Hold::Started));
                 self.txns.blocked.push(Request { id, group: self.group, deadline, operation }, resource);
                 continue;
             }
@@ -705,6 +718,9 @@ impl Replica {
             }
             (Machine::Partition(partition), Operation::Keyspace(request)) => {
                 self.read_keyspace(now, (partition, state), request)?
+            }
+            (Machine::Partition(partition), Operation::Usage(request)) => {
+                self.read_usage(clock_ms, (partition, state), request)?
             }
             (Machine::Partition(partition), Operation::ReadRestore) => Reply::Restore(partition.restore_status()),
             (Machine::Partition(partition), Operation::Check(_)) => Reply::Check(partition.check_status()),

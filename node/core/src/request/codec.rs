@@ -24,7 +24,9 @@ use crate::partition::lock::codec as lock;
 use crate::partition::moment::codec as moment;
 use crate::partition::restore::codec as restore;
 use crate::partition::txn::codec as txn;
+use crate::partition::usage::codec as usage;
 use crate::partition::{Consistency, Many, Outcome, Page, Scan, Write};
+use crate::phases::Phases;
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 
 const OP_WRITE: u8 = 1;
@@ -60,6 +62,8 @@ const OP_START_CHECK: u8 = 24;
 const OP_SCAN_MANY: u8 = 25;
 /// Only from format level 12.
 const OP_KEYSPACE: u8 = 26;
+/// Only from format level 15.
+const OP_USAGE: u8 = 27;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -121,6 +125,10 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
         Operation::Keyspace(request) => {
             writer.u8(OP_KEYSPACE);
             keyspace::write_request(writer, request);
+        }
+        Operation::Usage(request) => {
+            writer.u8(OP_USAGE);
+            usage::write_request(writer, request);
         }
         Operation::Watch(request) => {
             writer.u8(OP_WATCH);
@@ -232,6 +240,7 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
         }
         OP_REPLACE_POLICY => Operation::ReplacePolicy(policy::Replace::read(reader)?),
         OP_KEYSPACE => Operation::Keyspace(keyspace::read_request(reader)?),
+        OP_USAGE => Operation::Usage(usage::read_request(reader)?),
         OP_READ_PLAN => Operation::ReadPlan,
         OP_MOMENT => Operation::Moment(moment::read_request(reader)?),
         OP_RESTORE => Operation::Restore(restore::read_command(reader)?),
@@ -288,6 +297,9 @@ const REPLY_CHECK: u8 = 29;
 const REPLY_SCAN_MANY: u8 = 30;
 /// Only from format level 12.
 const REPLY_KEYSPACE: u8 = 31;
+/// Only from format level 15.
+const REPLY_USAGE: u8 = 32;
+const REPLY_SLOW: u8 = 33;
 
 /// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -339,6 +351,8 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
             writer.u8(REPLY_KEYSPACE);
             keyspace::write_response(writer, response);
         }
+        Reply::Usage(response) => write_usage(writer, response),
+        Reply::Slow(phases, reply) => write_slow(writer, *phases, reply),
         Reply::Watch(response) => {
             writer.u8(REPLY_WATCH);
             changes::write_response(writer, response);
@@ -356,6 +370,17 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
         }
         Reply::OutcomeUnknown(cause) => write_unknown(writer, *cause),
     }
+}
+
+fn write_usage(writer: &mut Writer, response: &crate::partition::usage::Response) {
+    writer.u8(REPLY_USAGE);
+    usage::write_response(writer, response);
+}
+
+fn write_slow(writer: &mut Writer, Phases { holds_us, disk_us, consensus_us }: Phases, reply: &Reply) {
+    writer.u8(REPLY_SLOW);
+    [holds_us, disk_us, consensus_us].into_iter().for_each(|time_us| writer.u32(time_us));
+    write_reply(writer, reply);
 }
 
 fn write_unknown(writer: &mut Writer, cause: UnknownCause) {
@@ -443,7 +468,18 @@ fn write_map_reply(writer: &mut Writer, reply: &Reply) {
 
 /// Reads the reply to a forwarded request.
 pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
-    Ok(match reader.u8()? {
+    let kind = reader.u8()?;
+    if kind != REPLY_SLOW {
+        return read_plain_reply(reader, kind);
+    }
+    let phases = Phases { holds_us: reader.u32()?, disk_us: reader.u32()?, consensus_us: reader.u32()? };
+    let kind = reader.u8()?;
+    Ok(Reply::Slow(phases, Box::new(read_plain_reply(reader, kind)?)))
+}
+
+fn read_plain_reply(reader: &mut Reader, kind: u8) -> Result<Reply> {
+    Ok(match kind {
+        REPLY_USAGE => Reply::Usage(usage::read_response(reader)?),
         REPLY_WRITE => Reply::Write(read_outcome(reader)?),
         REPLY_LOCK => Reply::Lock(lock::read_outcome(reader)?),
         REPLY_LOCK_VIEW => Reply::LockView(reader.option(lock::read_view)?),

@@ -16,8 +16,9 @@ use crate::map::history::Event;
 use crate::map::plan::Plan;
 use crate::map::policy;
 use crate::partition::{
-    Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, keyspace, lock, moment, restore, txn,
+    Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, keyspace, lock, moment, restore, txn, usage,
 };
+use crate::phases::Phases;
 use crate::time::Instant;
 
 /// Maximum number of open transactions that one partition lists.
@@ -91,6 +92,8 @@ pub enum Operation {
     Check(check::Request),
     /// Read or change a keyspace. Requires format level 12.
     Keyspace(keyspace::Request),
+    /// Read the number and the size of the keys under prefixes. Requires format level 15.
+    Usage(usage::Request),
 }
 
 impl Operation {
@@ -111,7 +114,7 @@ impl Operation {
             Self::Watch(request) => Some(request.consistency()),
             Self::Keyspace(request) => request.consistency(),
             Self::Moment(moment::Request::Read(_)) | Self::ReadRestore => Some(Consistency::Linearizable),
-            Self::Check(check::Request::Read) => Some(Consistency::Linearizable),
+            Self::Check(check::Request::Read) | Self::Usage(_) => Some(Consistency::Linearizable),
             Self::Moment(_) | Self::Restore(_) | Self::Check(_) => None,
         }
     }
@@ -208,6 +211,9 @@ pub enum Reply {
     Restore(restore::Status),
     Check(check::Status),
     Keyspace(keyspace::Response),
+    Usage(usage::Response),
+    /// Another reply that took long. The runtime adds the phases, and the router removes them. Only from format level 15.
+    Slow(Phases, Box<Self>),
     /// Nothing was done.
     Refused(Refusal),
     /// The write may or may not happen.

@@ -15,4 +15,5 @@ mod ring_changes;
 mod ring_solver;
 mod scripts;
 mod transactions;
+mod usage;
 mod values;

@@ -62,12 +62,12 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
     let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
-    bytes[1] = 15;
+    bytes[1] = 16;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 15, and this release supports levels up to 14; start this member with the release that \
+        "the store has format level 16, and this release supports levels up to 15; start this member with the release that \
          the other members run, or a newer one"
     );
 }

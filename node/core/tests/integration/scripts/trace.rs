@@ -210,6 +210,7 @@ pub fn reply(reply: &Reply) -> String {
         Reply::Moment(response) => super::backups::response(response),
         Reply::Restore(status) => super::backups::status(status),
         Reply::Keyspace(response) => super::keyspaces::response(response),
+        Reply::Usage(_) | Reply::Slow(..) => format!("{reply:?}"),
         Reply::Check(status) => super::checks::status(status),
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),

@@ -142,7 +142,7 @@ impl World {
     }
 
     fn dispatch(&mut self, number: u64, output: Output) {
-        let Output { sends, replies, writes, leaders, map, outdated: _, abandoned } = output;
+        let Output { sends, replies, holds: _, writes, leaders, map, outdated: _, abandoned } = output;
         for change in leaders {
             let leader = change.leader.map_or("none".to_owned(), |leader| leader.get().to_string());
             self.log(false, || format!("{number}: {} is led by {leader} in t{}", change.group, change.term));

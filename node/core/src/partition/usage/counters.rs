@@ -1,0 +1,69 @@
+//! Counts the keys under the prefixes that have quotas.
+//!
+//! # Invariants
+//!
+//! A counter has exactly the keys of its prefix that sort before `uncounted`. So writes can continue during its first count.
+
+use bytes::Bytes;
+
+use crate::partition::usage::request::{Amount, Counts};
+
+/// The counters of one partition.
+#[derive(Debug, Default)]
+pub(in crate::partition) struct Counters {
+    /// Sorted by prefix.
+    pub(super) all: Vec<Counter>,
+}
+
+#[derive(Debug)]
+pub(super) struct Counter {
+    pub(super) prefix: Bytes,
+    /// Index of the longest other prefix with which this one starts.
+    parent: Option<usize>,
+    pub(super) amount: Amount,
+    /// The key at which the first count continues. `None` after its end.
+    pub(super) uncounted: Option<Bytes>,
+}
+
+impl Counters {
+    /// Replaces the sorted prefixes. Those that remain keep their counts.
+    pub(super) fn select(&mut self, prefixes: &[Bytes]) {
+        if self.all.iter().map(|counter| &counter.prefix).eq(prefixes) {
+            return;
+        }
+        let earlier = std::mem::take(&mut self.all);
+        for prefix in prefixes {
+            // A slice would keep the whole frame of the request in memory.
+            let prefix = Bytes::copy_from_slice(prefix);
+            let (amount, uncounted) = match earlier.binary_search_by(|counter| counter.prefix.cmp(&prefix)) {
+                Ok(at) => (earlier[at].amount, earlier[at].uncounted.clone()),
+                Err(_) => (Amount::default(), Some(prefix.clone())),
+            };
+            let parent = self.longest_prefix_of(&prefix);
+            self.all.push(Counter { prefix, parent, amount, uncounted });
+        }
+    }
+
+    /// Counts a change of a key.
+    pub(in crate::partition) fn replace(&mut self, key: &[u8], old: Amount, new: Amount) {
+        let mut next = self.longest_prefix_of(key);
+        while let Some(counter) = next.map(|at| &mut self.all[at]) {
+            if counter.uncounted.as_ref().is_none_or(|uncounted| key < &uncounted[..]) {
+                counter.amount += new;
+                counter.amount -= old;
+            }
+            next = counter.parent;
+        }
+    }
+
+    /// Every prefix of a key is the last counter before the key, or one of its ancestors.
+    fn longest_prefix_of(&self, key: &[u8]) -> Option<usize> {
+        let last = self.all.partition_point(|counter| counter.prefix[..] <= *key).checked_sub(1);
+        std::iter::successors(last, |at| self.all[*at].parent).find(|at| key.starts_with(&self.all[*at].prefix))
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        let is_complete = self.all.iter().all(|counter| counter.uncounted.is_none());
+        Counts { amounts: self.all.iter().map(|counter| counter.amount).collect(), is_complete }
+    }
+}
