@@ -17,6 +17,7 @@
 //!   For this reason it reads some numbers as [`serde_json::Number`], and long lists as [`BoundedList`].
 //! - Text is borrowed when a body is written, and owned when it is read.
 
+pub mod activity;
 pub mod admin;
 pub mod backup;
 mod bounded_list;
@@ -28,6 +29,7 @@ pub mod keyspace;
 pub mod lock;
 mod names;
 pub mod openapi;
+pub mod overview;
 mod page;
 pub mod plan;
 pub mod problem;
@@ -37,6 +39,7 @@ pub mod route;
 pub mod sidecar;
 pub mod text;
 pub mod txn;
+pub mod usage;
 pub mod watch;
 
 pub use bounded_list::BoundedList;

@@ -66,6 +66,10 @@ kinds! {
     Unauthenticated "unauthenticated" 401 "The credentials are missing or invalid";
     /// The subject lacks a right.
     Forbidden "forbidden" 403 "No access rule allows the request";
+    /// The write would enlarge a prefix beyond its quota.
+    QuotaExceeded "quota-exceeded" 403 "The quota of the prefix is used up";
+    /// A browser has sent a write for the page of another site.
+    CrossSiteRequest "cross-site-request" 403 "A page of another site may not write";
     /// This port does not serve the path.
     UnknownPath "unknown-path" 404 "The path does not exist";
     /// The store has no such member.
@@ -180,6 +184,8 @@ kinds! {
     TooManyMoments "too-many-moments" 429 "The store has too many moments";
     /// Too many requests are waiting.
     Overloaded "overloaded" 429 "Too many requests are waiting";
+    /// The subject has used up its requests per second, or recent writes may have filled a quota.
+    RateLimited "rate-limited" 429 "A limit of the access rules is reached";
     /// The head of the request has too many bytes or headers.
     HeadTooLarge "head-too-large" 431 "The head of the request is too large";
     /// A bug in the server.

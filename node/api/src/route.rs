@@ -68,7 +68,7 @@ pub enum Right {
     ReadKeys,
     /// Write access to the key.
     WriteKeys,
-    /// The rights of each condition, read and write in the body, or of each name of a watch.
+    /// The rights of each condition, read and write in the body, or of each name of a watch or a query.
     EachOperation,
     /// Access to the owners and queues of the locks in the response.
     InspectLocks,
@@ -102,6 +102,7 @@ macro_rules! routes {
 
 const CLIENT: &[Port] = &[Port::Client, Port::Sidecar];
 const ADMIN: &[Port] = &[Port::Admin];
+const MEMBER: &[Port] = &[Port::Client, Port::Admin];
 const DESCRIBED: &[Port] = &[Port::Client, Port::Admin, Port::Sidecar];
 const ALL_PORTS: &[Port] = &[Port::Client, Port::Admin, Port::Sidecar, Port::SidecarStatus];
 
@@ -191,6 +192,41 @@ routes! {
     Ring {
         name: "ring", path: "/v1/ring", ports: CLIENT, relay: Relay::AnyMember,
         operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The busiest names.
+    Top {
+        name: "top", path: "/v1/top", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The keys and bytes under a prefix.
+    Usage {
+        name: "usage", path: "/v1/usage", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::EachOperation)] },
+    }
+    /// The latest slow requests.
+    Slow {
+        name: "slow", path: "/v1/slow", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The audited changes of keys.
+    Audit {
+        name: "audit", path: "/v1/audit", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::EachOperation)] },
+    }
+    /// The state of all members.
+    Overview {
+        name: "overview", path: "/v1/overview", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Metrics)] },
+    }
+    /// A redirect to the web console.
+    Console {
+        name: "console", path: "/ui", ports: &[Port::Client], relay: Relay::None,
+        operations: const { &[operation("GET", Right::None)] },
+    }
+    /// A file of the web console. Without a name, it is the page.
+    ConsoleFile {
+        name: "console_file", path: "/ui/{file}", ports: &[Port::Client], relay: Relay::None,
+        operations: const { &[operation("GET", Right::None)] },
     }
     /// Whether the process is running.
     Health {
@@ -348,6 +384,16 @@ routes! {
         name: "admin_restore_finish", path: "/admin/v1/restore/finish", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("POST", Right::Admin)] },
     }
+    /// The newest complete backup.
+    AdminLastBackup {
+        name: "admin_last_backup", path: "/admin/v1/last-backup", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("PUT", Right::Admin)] },
+    }
+    /// Another member's request for the records of this one.
+    AdminQuestions {
+        name: "admin_questions", path: "/admin/v1/questions", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
     /// The locks that a sidecar renews.
     Kept {
         name: "kept", path: "/sidecar/locks", ports: &[Port::SidecarStatus], relay: Relay::None,
@@ -367,8 +413,8 @@ impl Route {
         if path.starts_with(KEY_PREFIX) {
             return if is_served(Self::Key) { Self::Key } else { Self::Unknown };
         }
-        // An empty name or id gets an error about the name, not about the path.
-        for (route, prefix) in [(Self::Lock, "/v1/locks/"), (Self::Txn, "/v1/txn/")] {
+        // An empty name or id gets an error about the name, not about the path. The console has its page there.
+        for (route, prefix) in [(Self::Lock, "/v1/locks/"), (Self::Txn, "/v1/txn/"), (Self::ConsoleFile, "/ui/")] {
             if path == prefix && is_served(route) {
                 return route;
             }

@@ -10,6 +10,12 @@ pub fn encode(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
     std::str::from_utf8(bytes).map_or_else(|_| (None, Some(STANDARD.encode(bytes))), |text| (Some(text.into()), None))
 }
 
+/// Like [`encode`], but copies the text.
+pub fn encode_owned(bytes: &[u8]) -> (Option<String>, Option<String>) {
+    let (text, base64) = encode(bytes);
+    (text.map(Cow::into_owned), base64)
+}
+
 /// Returns the bytes of the two fields. Returns `None` if both or neither are set, or if the base64 is invalid.
 pub fn decode(text: Option<impl Into<String>>, base64: Option<String>) -> Option<Vec<u8>> {
     match (text, base64) {

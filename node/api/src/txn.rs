@@ -287,4 +287,25 @@ pub struct OpenTxn<'a> {
     pub keys: u64,
     /// All partitions of the transaction. Empty except in the anchor's item.
     pub participants: Vec<u32>,
+    /// Up to 16 of the keys and locks that it holds in this partition, if the caller may see them. Only the oldest items have
+    /// this field and the next one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holds: Option<Vec<Held>>,
+    /// Number of requests that wait for its holds in this partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<u32>,
+}
+
+/// A key or a lock that a transaction holds. Exactly one field is set.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct Held {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lock: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lock_base64: Option<String>,
 }

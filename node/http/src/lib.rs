@@ -14,6 +14,7 @@
 
 mod body;
 pub mod connection;
+pub mod cross_site;
 pub mod event_stream;
 mod exchange;
 mod framing;

@@ -109,6 +109,9 @@ pub enum OnDamage {
 /// Maximum size of the configuration file.
 const MAX_FILE_BYTES: u64 = MIB;
 
+/// Default of `slow_request_threshold`.
+pub(crate) const DEFAULT_SLOW_REQUEST_MS: u64 = 200;
+
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 const GIB: u64 = 1024 * MIB;
@@ -138,6 +141,8 @@ pub type CheckRate = Size<{ MIB / 4 }, { 4 * GIB }>;
 pub type ElectionTimeout = Span<100, 60_000>;
 /// Time for which a member keeps serving after the stop signal.
 pub type StopDelay = Span<0, 300_000>;
+/// Time from which a request is slow.
+pub type SlowThreshold = Span<1, 60_000>;
 
 /// The complete, validated settings of a member. See docs/configuration.md.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -167,7 +172,7 @@ pub struct Config {
     pub max_value_bytes: ValueSize,
     /// Maximum number of open connections on the client port.
     pub max_connections: Connections,
-    /// Origins whose pages may read watches in a browser.
+    /// Origins whose pages may read watches in a browser, and are trusted if a browser does not report their site.
     pub allowed_origins: Origins,
     pub overlay: Overlay,
     pub on_damage: OnDamage,
@@ -191,8 +196,11 @@ pub struct Config {
     pub clients: Clients,
     /// Certificates, and where they are required.
     pub tls: Tls,
-    /// File for rejected requests and admin actions; `-`: standard output.
+    /// File for rejected requests, admin actions and audited changes; `-`: standard output.
     pub audit_log: Option<PathBuf>,
+    /// Whether the client port serves the web console.
+    pub console: bool,
+    pub slow_request_threshold: SlowThreshold,
 }
 
 /// Limits of an overlay. It is written to redb when it reaches either one.
@@ -267,6 +275,8 @@ settings! {
     tls.clients: ClientTls = "tls.clients" "ANNULUS_TLS_CLIENTS";
     tls.members: MemberTlsStep = "tls.members" "ANNULUS_TLS_MEMBERS";
     audit_log: PathBuf = "audit_log" "ANNULUS_AUDIT_LOG";
+    console: bool = "console" "ANNULUS_CONSOLE";
+    slow_request_threshold: SlowThreshold = "slow_request_threshold" "ANNULUS_SLOW_REQUEST_THRESHOLD";
 }
 
 /// One layer of the configuration: the fields of [`Config`], each optional.
@@ -301,6 +311,8 @@ pub struct Partial {
     pub clients: Option<Clients>,
     pub tls: Tls,
     pub audit_log: Option<PathBuf>,
+    pub console: Option<bool>,
+    pub slow_request_threshold: Option<SlowThreshold>,
 }
 
 /// A layer of [`Overlay`].
@@ -410,6 +422,8 @@ impl Partial {
             clients,
             tls: self.tls,
             audit_log: self.audit_log,
+            console: self.console.unwrap_or(true),
+            slow_request_threshold: self.slow_request_threshold.unwrap_or(Span(DEFAULT_SLOW_REQUEST_MS)),
         })
     }
 }

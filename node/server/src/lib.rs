@@ -8,10 +8,12 @@
 //!
 //! The core makes the decisions, and this crate executes them. It contains no Raft logic.
 
+pub mod activity;
 pub mod budgets;
 mod causes;
 pub mod config;
 pub mod http;
+mod limiting;
 pub mod logging;
 pub mod metrics;
 pub mod node;

@@ -15,7 +15,9 @@ use serde_json::{Map, Value, json};
 use super::policy;
 use crate::problem::Problem;
 use crate::watch::EventName;
-use crate::{Id, Page, admin, backup, check, key, keyspace, lock, plan, recovery, ring, txn, watch};
+use crate::{
+    Id, Page, activity, admin, backup, check, key, keyspace, lock, overview, plan, recovery, ring, txn, usage, watch,
+};
 
 const PATHS: &str = include_str!("paths.json");
 /// The place of the schemas in [`PATHS`]. They are inserted as text, so that the paths keep their order.
@@ -48,6 +50,8 @@ fn schemas() -> BTreeMap<String, Schema> {
     add!(backup::Keep, backup::MomentList, backup::BackupPart<Object, Object>);
     add!(backup::RestoreBegin, backup::RestoreFinish, backup::Restore);
     add!(backup::KeyspaceLoadBegin, backup::KeyspaceLoadFinish, backup::KeyspaceLoad);
+    add!(activity::Top, activity::SlowRequests, activity::AuditLog, usage::Usage);
+    add!(overview::Overview, overview::BackupFinished);
     let pages = [
         ("Page".to_owned(), Page::<key::Item>::json_schema(&mut generator)),
         ("LockPage".to_owned(), Page::<lock::Lock>::json_schema(&mut generator)),

@@ -108,6 +108,7 @@ impl Edge {
         body: &mut Incoming,
     ) -> Result<Response, Problem> {
         check_host(&parts)?;
+        annulus_http::cross_site::check(&parts, |_| false)?;
         if route == Route::Unknown {
             return Err(unknown_path(port, parts.uri.path()));
         }

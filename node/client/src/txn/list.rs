@@ -58,7 +58,7 @@ pub struct Open {
 
 impl Open {
     fn from_body(body: OpenTxn<'_>) -> Self {
-        let OpenTxn { id, attempt, partition, anchor, state, age_ms, keys, participants } = body;
+        let OpenTxn { id, attempt, partition, anchor, state, age_ms, keys, participants, .. } = body;
         Self { id: id.into(), attempt, partition, anchor, state: state.into(), age_ms, keys, participants }
     }
 }

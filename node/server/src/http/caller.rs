@@ -80,6 +80,11 @@ impl Caller {
         self.rights.allows_any(Can::Admin)
     }
 
+    /// Whether its port requires no rights.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted
+    }
+
     pub(super) fn may(&self, can: Can, name: &[u8]) -> bool {
         self.is_unrestricted || self.rights.allows(can, name)
     }

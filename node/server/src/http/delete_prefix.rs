@@ -4,6 +4,7 @@
 //! page has. Clients repeat it until `more` is false.
 
 use annulus_access::Can;
+use annulus_api::activity::AuditAction;
 use annulus_api::key::KeysDeleted;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Fence, Key, MAX_SCAN_KEYS, Outcome, Write};
@@ -14,7 +15,7 @@ use futures_util::stream::iter;
 use http::request::Parts;
 use tokio::time::Instant;
 
-use super::caller::Caller;
+use super::audited::Audited;
 use super::deadline::time_left;
 use super::edge::Edge;
 use super::fence::{self, Claim};
@@ -22,6 +23,7 @@ use super::headers::Headers;
 use super::json::respond;
 use super::listing::{self, ListRequest};
 use super::scan::KEYS;
+use super::visit::{Access, Visit};
 use super::{kv, query};
 use crate::router::Router;
 
@@ -31,7 +33,7 @@ const CONCURRENCY: usize = 64;
 /// Deletes up to one page of keys with the prefix.
 pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
 ) -> Result<Response, Problem> {
@@ -42,16 +44,19 @@ pub(super) async fn handle<R: Router>(
     }
     headers.no_condition_for_several_keys()?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
+    let caller = visit.caller();
     let claim = Claim::of(caller, headers)?;
     let max_keys = MAX_SCAN_KEYS.to_string();
     let request =
         ListRequest::read(edge, caller, Can::Write, &KEYS, [prefix, limit.or(Some(&max_keys)), None, None, timeout])?;
     // Otherwise the response would report success while keys with the prefix remain.
     caller.check(Can::Write, &request.prefix)?;
+    visit.set_first_key(&request.prefix);
+    visit.count_prefix(&request.prefix, Access::Write);
     let fence = fence::of_write(edge, claim, false, deadline).await?;
     let page = listing::page(edge, &KEYS, &request).await?;
     let more = page.cursor.is_some();
-    let deleting = iter(page.items).map(|(key, _)| delete(edge, key, fence.clone(), deadline));
+    let deleting = iter(page.items).map(|(key, _)| delete(edge, visit, key, fence.clone(), deadline));
     let mut results = std::pin::pin!(deleting.buffer_unordered(CONCURRENCY));
     let (mut deleted, mut failed) = (0, None);
     while let Some(result) = results.next().await {
@@ -73,15 +78,19 @@ pub(super) async fn handle<R: Router>(
 /// Deletes a key, and returns whether it existed.
 async fn delete<R: Router>(
     edge: &Edge<R>,
+    visit: &Visit<'_>,
     key: Bytes,
     fence: Option<Fence>,
     deadline: Instant,
 ) -> Result<bool, Problem> {
     let group = edge.map()?.partition_of(&key).group();
     let key = Key::new(key).map_err(query::invalid_key)?;
+    let audited = Audited::of_key(visit, AuditAction::DeletePrefix, key.bytes());
     let (condition, change) = (Condition::Always, Change::Delete);
     let write = Write { key, condition, change, idempotency_key: None, age_ms: 0, fence: fence.clone() };
-    match edge.router.submit(group, Operation::Write(write), time_left(deadline)).await {
+    let reply = edge.router.submit(group, Operation::Write(write), time_left(deadline)).await;
+    audited.replied(Some(&reply));
+    match reply {
         Reply::Write(Outcome::Deleted) => Ok(true),
         Reply::Write(Outcome::NotFound) => Ok(false),
         reply => Err(fence::problem_of(&reply, fence.as_ref()).unwrap_or_else(|| kv::refused(&reply))),

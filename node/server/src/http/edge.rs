@@ -9,8 +9,9 @@ use annulus_api::header::{self, CLUSTER};
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::map::Map;
 use annulus_http::response::Response;
-use annulus_http::{Kind, Problem};
+use annulus_http::{Kind, Problem, cross_site};
 use http::header::HeaderValue;
+use http::request::Parts;
 use tokio::sync::watch::Receiver;
 use tokio::time::sleep;
 
@@ -19,6 +20,7 @@ use super::lock_lookups::Lookups;
 use super::port::Port;
 use super::query;
 use super::resources::Resources;
+use crate::activity::sampler::Sampler;
 use crate::router::Router;
 use crate::transactions::Transactions;
 
@@ -42,6 +44,7 @@ pub(super) struct Edge<R> {
     pub(super) lookups: Lookups,
     pub(super) keyspace_feeds: Feeds,
     pub(super) transactions: Transactions<R>,
+    pub(super) sampler: Sampler,
     shutdown: Receiver<bool>,
 }
 
@@ -51,7 +54,20 @@ impl<R: Router> Edge<R> {
         let transactions = Transactions::new(Rc::clone(&router), Arc::clone(&resources.metrics));
         let (lookups, cluster) = (Lookups::default(), RefCell::default());
         let (member, keyspace_feeds) = (OnceCell::new(), Feeds::default());
-        Self { port, router, resources, epoch, cluster, member, lookups, keyspace_feeds, transactions, shutdown }
+        let sampler = Sampler::new(std::time::Instant::now(), rand::random());
+        Self {
+            port,
+            router,
+            resources,
+            epoch,
+            cluster,
+            member,
+            lookups,
+            keyspace_feeds,
+            transactions,
+            sampler,
+            shutdown,
+        }
     }
 
     /// Returns the current map, or the problem `not-bootstrapped`.
@@ -154,6 +170,18 @@ impl<R: Router> Edge<R> {
              the ring again"
         );
         Err(Problem::new(Kind::WrongCluster, detail).with("cluster", cluster.to_string()))
+    }
+
+    /// Rejects a write that the page of another site has caused. A page at a member's own name is trusted.
+    pub(super) fn check_site(&self, parts: &Parts) -> Result<(), Problem> {
+        cross_site::check(parts, |origin| {
+            let is_member = |address| {
+                self.router.map().is_some_and(|map| map.members.iter().any(|it| it.client_address == address))
+            };
+            let is_own = |address: &&str| parts.headers.get(http::header::HOST).is_some_and(|host| host == address);
+            self.resources.limits.watches.allowed_origins.contains(origin.as_bytes())
+                || origin.strip_prefix("http://").filter(is_own).is_some_and(is_member)
+        })
     }
 
     /// Returns the value of `Annulus-Epoch`.

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::activity::AuditAction;
 use annulus_api::header;
 use annulus_api::route::Route;
 use annulus_core::id::GroupId;
@@ -18,7 +19,7 @@ use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
-use super::caller::Caller;
+use super::audited::Audited;
 use super::condition::{Conditions, of_version};
 use super::deadline::time_left;
 use super::edge::Edge;
@@ -27,30 +28,34 @@ use super::fence::{self, Claim};
 use super::headers::Headers;
 use super::moment_reads::{in_moment, moment_parameter};
 use super::query::{self, Ttl};
+use super::quota;
+use super::visit::{Access, Visit};
+use crate::activity::top::List;
 use crate::router::Router;
 
 /// Handles a request for one key.
 pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let key = query::key(Route::Key.parameter(parts.uri.path()))?;
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
-    caller.check(if is_write { Can::Write } else { Can::Read }, key.bytes())?;
+    visit.caller().check(if is_write { Can::Write } else { Can::Read }, key.bytes())?;
     let group = edge.map()?.partition_of(key.bytes()).group();
     let result = match parts.method {
-        Method::PUT => put(edge, caller, group, key, parts, headers, body).await,
-        Method::DELETE => delete(edge, caller, group, key, parts, headers).await,
-        _ => get(edge, group, key, parts, headers).await,
+        Method::PUT => put(edge, visit, group, key, parts, headers, body).await,
+        Method::DELETE => delete(edge, visit, group, key, parts, headers).await,
+        _ => get(edge, visit, group, key, parts, headers).await,
     };
     edge.add_leader_header(group, result)
 }
 
 async fn get<R: Router>(
     edge: &Edge<R>,
+    visit: &Visit<'_>,
     group: GroupId,
     key: Key,
     parts: &Parts,
@@ -61,7 +66,16 @@ async fn get<R: Router>(
     let consistency = query::consistency(consistency)?;
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.conditions(parts)?;
-    match edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await {
+    let sampled = visit.is_sample().then(|| key.clone());
+    let reply = edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await;
+    if let Some(key) = sampled {
+        visit.count_key(
+            key.bytes(),
+            Access::Read,
+            if let Reply::Get(Some(item)) = &reply { item.value.len() } else { 0 },
+        );
+    }
+    match reply {
         Reply::Get(Some(item)) => found(edge, item, &conditions, parts.method == Method::HEAD),
         Reply::Get(None) => Err(not_found()),
         reply => Err(failure::of_key(&reply)),
@@ -70,7 +84,7 @@ async fn get<R: Router>(
 
 async fn put<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     group: GroupId,
     key: Key,
     parts: &Parts,
@@ -84,19 +98,20 @@ async fn put<R: Router>(
     }
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.write_conditions(parts)?;
-    let claim = Claim::of(caller, headers)?;
+    let claim = Claim::of(visit.caller(), headers)?;
     // The reservation is held until the response, because the value stays in memory until then.
     let limit = edge.resources.limits.max_value_bytes;
     let read = edge.resources.read_body(body, limit).await;
     let (value, _reservation) = read.map_err(|problem| too_large(problem, limit))?;
-    let idempotency_key = headers.idempotency_key.map(|key| caller.idempotency_key(key));
+    let idempotency_key = headers.idempotency_key.map(|key| visit.caller().idempotency_key(key));
+    visit.count_key(key.bytes(), Access::Write, value.len());
     let change = match ttl {
         Ttl::Set(ttl_ms) => Change::Put { value, ttl_ms },
         Ttl::Keep => Change::Update { value },
     };
     let age_ms = write_age_ms(edge, headers)?;
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
-    KeyWrite { edge, group, conditions, timeout }.run(write, claim).await
+    KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await
 }
 
 /// Names the setting if a value is too large.
@@ -113,7 +128,7 @@ fn too_large(problem: Problem, limit: usize) -> Problem {
 
 async fn delete<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     group: GroupId,
     key: Key,
     parts: &Parts,
@@ -122,11 +137,12 @@ async fn delete<R: Router>(
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.write_conditions(parts)?;
-    let claim = Claim::of(caller, headers)?;
-    let idempotency_key = headers.idempotency_key.map(|key| caller.idempotency_key(key));
+    let claim = Claim::of(visit.caller(), headers)?;
+    let idempotency_key = headers.idempotency_key.map(|key| visit.caller().idempotency_key(key));
+    visit.count_key(key.bytes(), Access::Write, 0);
     let (change, age_ms) = (Change::Delete, write_age_ms(edge, headers)?);
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
-    KeyWrite { edge, group, conditions, timeout }.run(write, claim).await
+    KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await
 }
 
 /// Returns the time since the first attempt. Older releases can't decode it, so it is 0 until all members are updated.
@@ -138,6 +154,7 @@ fn write_age_ms<R: Router>(edge: &Edge<R>, headers: &Headers<'_>) -> Result<u64,
 /// A write of one key, until its partition has replied.
 struct KeyWrite<'a, R> {
     edge: &'a Edge<R>,
+    visit: &'a Visit<'a>,
     group: GroupId,
     conditions: Conditions,
     timeout: Duration,
@@ -153,17 +170,34 @@ impl<R: Router> KeyWrite<'_, R> {
             None => None,
         };
         let write = Write { fence: fence.clone(), ..write };
+        let has_quota = quota::applies(self.visit, &write.key);
+        if has_quota {
+            Box::pin(quota::admit_write(self.edge, self.visit, &write, deadline)).await?;
+        }
+        let action = match write.change {
+            Change::Put { .. } => AuditAction::Put,
+            Change::Update { .. } => AuditAction::Update,
+            Change::Touch { .. } => AuditAction::Touch,
+            Change::Delete => AuditAction::Delete,
+        };
+        let audited = Audited::of_key(self.visit, action, write.key.bytes());
+        let sampled = self.visit.is_sample().then(|| write.key.clone());
         let reply = match (self.conditions.as_one(), self.conditions.versions()) {
             (Some(condition), _) => {
-                // Reading the lock has used a part of the time.
-                let left = if fence.is_some() { time_left(deadline) } else { self.timeout };
-                self.submit(Write { condition, ..write }, left).await
+                // Reading the lock or the key has used a part of the time.
+                let left = if fence.is_some() || has_quota { time_left(deadline) } else { self.timeout };
+                Ok(self.submit(Write { condition, ..write }, left).await)
             }
             (None, Some(versions)) if write.idempotency_key.is_some() => {
-                Box::pin(self.write_idempotent(&write, versions, deadline)).await?
+                Box::pin(self.write_idempotent(&write, versions, deadline)).await
             }
-            (None, _) => Box::pin(self.write_current(&write, deadline)).await?,
+            (None, _) => Box::pin(self.write_current(&write, deadline)).await,
         };
+        audited.replied(reply.as_ref().ok());
+        let reply = reply?;
+        if let (Some(key), Reply::Write(Outcome::ConditionFailed { .. })) = (sampled, &reply) {
+            self.visit.count(List::Conflicts, key.bytes(), Access::Write, 0);
+        }
         match fence::problem_of(&reply, fence.as_ref()) {
             Some(problem) => Err(problem),
             None => written(&reply),

@@ -53,6 +53,8 @@ pub struct Limits {
     /// Maximum of the `timeout` parameter.
     pub max_timeout: Duration,
     pub watches: WatchLimits,
+    /// Whether the client port serves the web console.
+    pub console: bool,
 }
 
 /// Limits of the watches of a member.
@@ -104,6 +106,7 @@ impl Default for Limits {
             default_timeout: Duration::from_secs(5),
             max_timeout: Duration::from_secs(60),
             watches: WatchLimits::default(),
+            console: true,
         }
     }
 }
@@ -116,6 +119,7 @@ impl From<&crate::config::Config> for Limits {
             max_bytes_in_flight: budgets.bodies,
             max_reply_bytes: budgets.replies,
             max_value_bytes: config.max_value_bytes.as_usize(),
+            console: config.console,
             watches: WatchLimits {
                 max_open: budgets.watches,
                 max_connections: budgets.watches,

@@ -36,11 +36,12 @@ use rand::Rng;
 use serde::Deserialize;
 use serde_json::{Number, Value};
 
-use super::caller::Caller;
 use super::edge::Edge;
 use super::headers::Headers;
 use super::json::{from_json, respond};
+use super::visit::{Access, Visit};
 use super::{failure, lock_view, query};
+use crate::activity::top::List;
 use crate::router::Router;
 
 /// Largest body of a request for a lock, in bytes: every field at its longest, each byte written as `\u00XX`.
@@ -49,7 +50,7 @@ const MAX_BODY_BYTES: usize = 16 * 1024;
 /// Handles a request for one lock.
 pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     route: Route,
     parts: &Parts,
     headers: &Headers<'_>,
@@ -57,14 +58,16 @@ pub(super) async fn handle<R: Router>(
 ) -> Result<Response, Problem> {
     let name = query::lock_name(route.parameter(parts.uri.path()))?;
     let (lock, is_change) = (name.bytes().clone(), matches!(parts.method, Method::POST | Method::DELETE));
+    let caller = visit.caller();
     caller.check(if is_change { Can::Hold } else { Can::Inspect }, &lock)?;
+    visit.count(List::Locks, &lock, if is_change { Access::Write } else { Access::Read }, 0);
     let group = edge.map()?.partition_of(name.bytes()).group();
     if is_change {
         headers.no_condition()?;
     }
     let result = match (route, &parts.method) {
         (Route::LockRenew, _) => renew(edge, group, name, parts, body).await,
-        (_, &Method::POST) => acquire(edge, caller, group, name, parts, headers, body).await,
+        (_, &Method::POST) => acquire(edge, visit, group, name, parts, headers, body).await,
         (_, &Method::DELETE) => release(edge, group, name, parts).await,
         _ => lock_view::get(edge, group, name, parts).await,
     };
@@ -73,7 +76,7 @@ pub(super) async fn handle<R: Router>(
 
 async fn acquire<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     group: GroupId,
     name: Name,
     parts: &Parts,
@@ -88,6 +91,10 @@ async fn acquire<R: Router>(
     let owner = owner(fields.owner.into_owned())?;
     let description = description(fields.description.unwrap_or_default().into_owned())?;
     let _reservation = reserve_wait(edge, wait_ms)?;
+    if wait_ms > 0 {
+        visit.set_waits();
+    }
+    let caller = visit.caller();
     let sees_holder = caller.may(Can::Inspect, name.bytes());
     let acquire = Acquire {
         name,

@@ -12,11 +12,13 @@
 
 mod admin;
 mod all_partitions;
+mod audited;
 mod backup;
 mod base64_field;
 mod caller;
 mod check;
 mod condition;
+mod console;
 mod cursor;
 mod deadline;
 mod delete_prefix;
@@ -28,6 +30,8 @@ mod fence;
 mod gate;
 mod headers;
 mod history;
+mod insight;
+mod insight_state;
 mod json;
 mod keyspaces;
 mod kv;
@@ -47,6 +51,7 @@ mod policy;
 mod port;
 mod probes;
 mod query;
+mod quota;
 mod recovery;
 mod renewals;
 mod resources;
@@ -55,8 +60,11 @@ mod scan;
 mod serve;
 mod touch;
 mod txn;
+mod txn_activity;
 mod txn_body;
+mod txn_holds;
 mod txn_view;
+mod visit;
 mod watch;
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use annulus_access::{FullPolicy, KeyspaceRule, MAX_POLICY_BYTES, MemberTlsStep};
 use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
+use annulus_core::map::level::INSIGHT_LEVEL;
 use annulus_core::map::policy::{NAMED_KEYSPACE_LEVEL, Outcome, POLICY_LEVEL, Record, Replace};
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_http::response::content;
@@ -24,8 +25,6 @@ use crate::router::Router;
 use crate::security::document::{self, Document};
 use crate::security::{InEffect, follow, steps};
 
-/// The format level of limits and audited prefixes.
-const INSIGHT_LEVEL: u16 = 15;
 /// The body may have white space.
 const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
 

@@ -22,11 +22,12 @@ use futures_util::future::join_all;
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::caller::Caller;
 use super::edge::Edge;
 use super::headers::Headers;
 use super::json::{from_json, to_json};
+use super::visit::{Access, Visit};
 use super::{base64_field, lock, query};
+use crate::activity::top::List;
 use crate::router::Router;
 use crate::security::audit::Event;
 
@@ -41,7 +42,7 @@ struct Renewal {
 /// Renews all locks in the body.
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     event: &Event<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
@@ -54,7 +55,7 @@ pub(super) async fn post<R: Router>(
     exchange.take_turn().await;
     let renewals = read(&body)?;
     drop(body);
-    let map = edge.map()?;
+    let (caller, map) = (visit.caller(), edge.map()?);
     let audit_forbidden = |problem: &Problem| {
         edge.resources.security.audit.rejected(Event { status: Some(403), ..*event }, problem.detail());
     };
@@ -65,7 +66,10 @@ pub(super) async fn post<R: Router>(
             let Renewal { name, token, ttl_ms } = renewal;
             // A client that has lost the right to one lock keeps its other locks.
             let renewed = match caller.check(Can::Hold, name.bytes()).inspect_err(audit_forbidden) {
-                Ok(()) => lock::renewed(edge, group, name.clone(), *token, *ttl_ms, timeout).await,
+                Ok(()) => {
+                    visit.count(List::Locks, name.bytes(), Access::Write, 0);
+                    lock::renewed(edge, group, name.clone(), *token, *ttl_ms, timeout).await
+                }
                 Err(problem) => Err(problem),
             };
             let renewed = renewed.map_err(|problem| caller.hide_holders(name.bytes(), problem));

@@ -9,8 +9,11 @@ use hyper::body::Incoming;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::etcd::quotas::Quotas;
+use super::insight_state::InsightState;
 use super::limits::{Limits, ReplyMemory};
 use super::watch::hub::Hub;
+use crate::activity::Activity;
+use crate::limiting::Limiter;
 use crate::metrics::Metrics;
 use crate::security::Security;
 
@@ -33,6 +36,9 @@ pub struct Resources {
     pub(super) lock_waits: Quota,
     pub(super) watches: Hub,
     pub(super) etcd: Quotas,
+    pub(super) activity: Activity,
+    pub(super) limiter: Limiter,
+    pub(super) insight: InsightState,
     /// Held while this member creates a moment.
     pub(super) new_moment: Mutex<()>,
     pub(super) backup_parts: Arc<Semaphore>,
@@ -42,7 +48,7 @@ pub struct Resources {
 
 impl Resources {
     /// Creates the quotas for `limits`, and logs and exports the memory budgets.
-    pub fn new(limits: Limits, metrics: Arc<Metrics>, security: Arc<Security>) -> Arc<Self> {
+    pub fn new(limits: Limits, metrics: Arc<Metrics>, security: Arc<Security>, activity: Activity) -> Arc<Self> {
         if let Some(budgets) = &limits.budgets {
             budgets.log();
             budgets.register(&metrics);
@@ -59,6 +65,9 @@ impl Resources {
             watches: Hub::new(&limits, &metrics),
             new_moment: Mutex::default(),
             backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
+            activity,
+            limiter: Limiter::default(),
+            insight: InsightState::default(),
             limits,
             metrics,
             security,

@@ -18,11 +18,11 @@ use http::header::{ETAG, GetAll, HeaderValue, IF_NONE_MATCH};
 use http::request::Parts;
 use sha2::{Digest, Sha256};
 
-use super::caller::Caller;
 use super::edge::Edge;
 use super::listing::{self, ListKind, ListRequest, Part};
 use super::moment_reads::moment_parameter;
 use super::page::{self, LongValue, write_fields};
+use super::visit::{Access, Visit};
 use super::{failure, query};
 use crate::router::Router;
 
@@ -51,12 +51,15 @@ pub(super) const KEYS: ListKind<Item> = ListKind {
 };
 
 /// Returns a page of keys, or 304 if it has not changed.
-pub(super) async fn handle<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &Parts) -> Result<Response, Problem> {
+pub(super) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: &Parts) -> Result<Response, Problem> {
     let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "moment", "timeout"];
     let [prefix, limit, cursor, start, values, consistency, moment, timeout] =
         query::parameters(parts.uri.query(), names)?;
     let values = query::flag("values", values)?;
-    let mut request = ListRequest::read(edge, caller, Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+    let mut request =
+        ListRequest::read(edge, visit.caller(), Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+    visit.set_first_key(&request.prefix);
+    visit.count_prefix(&request.prefix, Access::Read);
     request.moment = moment_parameter(edge, moment, consistency).await?;
     if let Some(start) = start {
         if cursor.is_some() {

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use annulus_api::header;
 use annulus_api::route::{Right, Route};
@@ -25,15 +25,17 @@ use super::edge::Edge;
 use super::fence::Claim;
 use super::gate::{Gate, Rejected};
 use super::headers::Headers;
+use super::insight::metrics::InsightMetrics;
 use super::port::Port;
 use super::resources::{Resources, SERVER};
+use super::visit::{Target, Visit};
 use super::watch::cors;
 use super::{
-    admin, backup, delete_prefix, etcd, evict, history, keyspaces, kv, lock, lock_view, members, openapi, plan, policy,
-    probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
+    admin, backup, console, delete_prefix, etcd, evict, history, insight, keyspaces, kv, lock, lock_view, members,
+    openapi, plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
 };
 use crate::metrics::Metrics;
-use crate::router::Router;
+use crate::router::{Router, timing};
 use crate::security::audit::Event;
 
 /// Maximum number of characters of a path in an error or in the audit log.
@@ -62,7 +64,17 @@ pub async fn serve<R: Router + 'static>(
         shutdown_timeout: resources.limits.shutdown_timeout,
     };
     let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
-    server.run(shutdown, |tasks, accepted| drop(tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted)))).await;
+    let serving =
+        server.run(shutdown, |tasks, accepted| drop(tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted))));
+    // Only one thread serves the admin port, so it also has the tasks that a member needs once.
+    if port == Port::Admin {
+        let metrics = InsightMetrics(Arc::downgrade(&edge.resources));
+        edge.resources.metrics.register(|registry| registry.register_collector(Box::new(metrics)));
+    }
+    tokio::select! {
+        () = serving => {}
+        () = insight::limit_exchange::run(&edge), if port == Port::Admin => {}
+    }
 }
 
 /// Counts connections and requests that are rejected before they reach a handler.
@@ -95,27 +107,28 @@ impl<R: Router + 'static> Edge<R> {
         let gate = Rc::new(Gate::new(self.port, transport));
         let handler = |connection: Arc<Connection>, request: Request<Incoming>| {
             let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
-            async move {
+            timing::scope(async move {
                 Ok(match annulus_etcd::Method::of(request.uri().path()).filter(|_| edge.port == Port::Client) {
                     Some(call) => Box::pin(etcd::serve::respond(&edge, (&gate, &connection), call, request)).await,
                     None => edge.respond(&gate, &connection, request).await,
                 })
-            }
+            })
         };
         accepted.serve(timeouts, LocalExecutor, self.shutdown(), handler).await;
     }
 
     /// Responds to one request of a connection.
     async fn respond(&self, gate: &Rc<Gate>, connection: &Connection, request: Request<Incoming>) -> Response {
-        let started = Instant::now();
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
         let route = Route::of(self.port.into(), parts.uri.path());
+        let visit = Visit::new(self, Target::Route(route), &parts, connection.source());
         let origins = (route == Route::Watch).then_some(&self.resources.limits.watches.allowed_origins);
         let mut result = match Headers::read(&parts, exchange.fault()) {
             Ok(_) if let Some(response) = origins.and_then(|origins| cors::preflight(origins, &parts)) => Ok(response),
             Ok(headers) => {
-                self.authorize_and_handle(gate, connection, route, &parts, &headers, (&mut body, &exchange)).await
+                self.authorize_and_handle((gate, connection), &visit, route, &parts, &headers, (&mut body, &exchange))
+                    .await
             }
             Err(problem) => Err(problem),
         };
@@ -132,15 +145,16 @@ impl<R: Router + 'static> Edge<R> {
             response.headers_mut().insert(header::EPOCH, self.epoch_header());
         }
         let row = (route as usize, route.declaration().name);
-        self.resources.metrics.http.observe(row, &parts.method, response.status().as_u16(), started.elapsed());
+        let status = response.status().as_u16();
+        self.resources.metrics.http.observe(row, &parts.method, status, visit.finish(status));
         response
     }
 
     /// Calls the handler if the caller has the right of the route. Writes the audit log.
     async fn authorize_and_handle(
         &self,
-        gate: &Rc<Gate>,
-        connection: &Connection,
+        (gate, connection): (&Rc<Gate>, &Connection),
+        visit: &Visit<'_>,
         route: Route,
         parts: &Parts,
         headers: &Headers<'_>,
@@ -154,19 +168,21 @@ impl<R: Router + 'static> Edge<R> {
         }
         let (method, path) = (operation.map(|operation| operation.method), Some(route.path()));
         let event = Event { port: self.port.name(), source: connection.source(), method, path, ..Event::default() };
-        let identified = gate.identify(&security.in_effect(), route, right, &parts.headers);
-        let caller = identified.map_err(|Rejected { problem, reason }| {
+        let policy = security.in_effect();
+        let caller = gate.identify(&policy, route, right, &parts.headers).map_err(|Rejected { problem, reason }| {
             security.audit.rejected(Event { status: Some(problem.kind().status().as_u16()), ..event }, &reason);
             problem
         })?;
         let event = Event { subject: caller.subject(), ..event };
         let audit_forbidden = |problem: &Problem| {
-            if problem.kind() == Kind::Forbidden {
+            if matches!(problem.kind(), Kind::Forbidden | Kind::CrossSiteRequest) {
                 security.audit.rejected(Event { status: Some(403), ..event }, problem.detail());
             }
         };
-        caller.check_route(right).inspect_err(audit_forbidden)?;
-        let is_read = method == Some("GET") || matches!(route, Route::AdminKeyspaceRecords | Route::AdminLoadedRecords);
+        visit.admit(Rc::clone(&caller), policy, route.is_v1() && self.port == Port::Client)?;
+        self.check_site(parts).and_then(|()| caller.check_route(right)).inspect_err(audit_forbidden)?;
+        let is_read = method == Some("GET")
+            || matches!(route, Route::AdminKeyspaceRecords | Route::AdminLoadedRecords | Route::AdminQuestions);
         let action = (right == Right::Admin && !is_read).then(|| {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
@@ -176,9 +192,9 @@ impl<R: Router + 'static> Edge<R> {
         }
         let result = match self.check_request(&caller, route, parts, headers) {
             Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, (gate, connection), &caller, parts)).await,
-            Ok(()) if route == Route::Key => kv::handle(self, &caller, parts, headers, body).await,
+            Ok(()) if route == Route::Key => kv::handle(self, visit, parts, headers, body).await,
             // Boxed, because hyper moves this future for each request, and it is as large as its largest handler.
-            Ok(()) => Box::pin(self.handle(&caller, &event, route, parts, headers, (body, exchange))).await,
+            Ok(()) => Box::pin(self.handle(visit, &event, route, parts, headers, (body, exchange))).await,
             Err(problem) => Err(problem),
         };
         let result = result.inspect_err(audit_forbidden);
@@ -222,21 +238,22 @@ impl<R: Router + 'static> Edge<R> {
 
     async fn handle(
         &self,
-        caller: &Caller,
+        visit: &Visit<'_>,
         event: &Event<'_>,
         route: Route,
         parts: &Parts,
         headers: &Headers<'_>,
         (body, exchange): (&mut Incoming, &Exchange<'_>),
     ) -> Result<Response, Problem> {
+        let caller = visit.caller();
         match route {
-            Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, caller, parts, headers).await,
-            Route::List => scan::handle(self, caller, parts).await,
-            Route::Touch => touch::post(self, caller, parts, headers, (body, exchange)).await,
-            Route::Lock | Route::LockRenew => lock::handle(self, caller, route, parts, headers, body).await,
+            Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, visit, parts, headers).await,
+            Route::List => scan::handle(self, visit, parts).await,
+            Route::Touch => touch::post(self, visit, parts, headers, (body, exchange)).await,
+            Route::Lock | Route::LockRenew => lock::handle(self, visit, route, parts, headers, body).await,
             Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, caller, event, parts, headers, (body, exchange)).await,
-            Route::NewTxn => txn::post(self, caller, parts, headers, (body, exchange)).await,
+            Route::Renewals => renewals::post(self, visit, event, parts, headers, (body, exchange)).await,
+            Route::NewTxn => txn::post(self, visit, parts, headers, (body, exchange)).await,
             Route::Txn => txn_view::get(self, caller, parts).await,
             Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,
             Route::Moments
@@ -251,6 +268,16 @@ impl<R: Router + 'static> Edge<R> {
             | Route::AdminLoadedRecords
             | Route::AdminRestoreKeyspace
             | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
+            Route::Top
+            | Route::Usage
+            | Route::Slow
+            | Route::Audit
+            | Route::Overview
+            | Route::AdminLastBackup
+            | Route::AdminQuestions => Box::pin(insight::handle(self, visit, route, parts, body)).await,
+            Route::Console | Route::ConsoleFile => {
+                console::handle(self.resources.limits.console, route, parts.uri.path())
+            }
             Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,
             Route::AdminMembers => members::put(self, parts, headers, body).await,
             Route::AdminMember => members::remove(self, parts, headers).await,
@@ -268,17 +295,22 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminPolicy => policy::get(self, parts).await,
             Route::AdminPlan => plan::handle(self, parts.uri.query()).await,
             Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
-                let [] = query::parameters(parts.uri.query(), [])?;
-                match route {
-                    Route::Ring => ring::handle(self),
-                    Route::Ready => probes::ready(self, caller),
-                    Route::Metrics => probes::metrics(self),
-                    Route::OpenApi => Ok(openapi::handle()),
-                    Route::AdminStatus => Ok(admin::status(self)),
-                    _ => Ok(probes::health()),
-                }
+                self.describe(caller, route, parts)
             }
             Route::Key | Route::Watch | Route::Kept | Route::Unknown => unreachable!("the caller handles these"),
+        }
+    }
+
+    /// Handles the routes that need no other member.
+    fn describe(&self, caller: &Caller, route: Route, parts: &Parts) -> Result<Response, Problem> {
+        let [] = query::parameters(parts.uri.query(), [])?;
+        match route {
+            Route::Ring => ring::handle(self),
+            Route::Ready => probes::ready(self, caller),
+            Route::Metrics => probes::metrics(self),
+            Route::OpenApi => Ok(openapi::handle()),
+            Route::AdminStatus => Ok(admin::status(self)),
+            _ => Ok(probes::health()),
         }
     }
 

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::activity::AuditAction;
 use annulus_api::key::{self as api, KeyTtl, Touch, TouchedKey};
 use annulus_api::{BoundedList, text};
 use annulus_core::id::GroupId;
@@ -22,11 +23,12 @@ use futures_util::future::join_all;
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::caller::Caller;
+use super::audited::Audited;
 use super::edge::Edge;
 use super::headers::Headers;
 use super::json::{from_json, to_json};
 use super::txn_body::ttl_ms;
+use super::visit::{Access, Visit};
 use super::{base64_field, kv, query};
 use crate::router::Router;
 
@@ -40,7 +42,7 @@ struct Touched {
 /// Sets the time to live of all keys in the body.
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
     (body, exchange): (&mut Incoming, &Exchange<'_>),
@@ -54,14 +56,17 @@ pub(super) async fn post<R: Router>(
     let touched = read(&body)?;
     drop(body);
     for (at, Touched { key, .. }) in touched.iter().enumerate() {
-        caller.check(Can::Write, key.bytes()).map_err(|problem| problem.with("place", format!("keys[{at}]")))?;
+        visit
+            .caller()
+            .check(Can::Write, key.bytes())
+            .map_err(|problem| problem.with("place", format!("keys[{at}]")))?;
     }
     edge.check_level(3, "`POST /v1/touch`").await?;
     let map = edge.map()?;
     let results = join_all(touched.iter().map(|touched| {
         let group = map.partition_of(touched.key.bytes()).group();
         async move {
-            let result = touch(edge, group, touched, timeout).await;
+            let result = touch(edge, visit, group, touched, timeout).await;
             if let Err(problem) = &result {
                 edge.resources.metrics.http.problems.report(problem);
             }
@@ -77,6 +82,7 @@ pub(super) async fn post<R: Router>(
 /// The version of the key, and its remaining time.
 async fn touch<R: Router>(
     edge: &Edge<R>,
+    visit: &Visit<'_>,
     group: GroupId,
     Touched { key, ttl_ms }: &Touched,
     timeout: Duration,
@@ -89,7 +95,12 @@ async fn touch<R: Router>(
         age_ms: 0,
         fence: None,
     };
-    match edge.router.submit(group, Operation::Write(write), timeout).await {
+    visit.set_first_key(key.bytes());
+    visit.count_key(key.bytes(), Access::Write, 0);
+    let audited = Audited::of_key(visit, AuditAction::Touch, key.bytes());
+    let reply = edge.router.submit(group, Operation::Write(write), timeout).await;
+    audited.replied(Some(&reply));
+    match reply {
         Reply::Write(Outcome::Written { version, ttl_ms, .. }) => Ok((version, ttl_ms)),
         reply => Err(kv::refused(&reply)),
     }

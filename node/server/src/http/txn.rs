@@ -28,19 +28,20 @@ use http::request::Parts;
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
-use super::caller::Caller;
 use super::deadline::time_left;
 use super::edge::Edge;
 use super::fence::{self, Claim};
 use super::headers::Headers;
 use super::json::to_json;
+use super::visit::Visit;
 use super::{failure, query, txn_body, txn_view};
+use super::{quota, txn_activity};
 use crate::router::Router;
 
 /// Runs the transaction in the body.
 pub(super) async fn post<R: Router + 'static>(
     edge: &Edge<R>,
-    caller: &Caller,
+    visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
     (body, exchange): (&mut Incoming, &Exchange<'_>),
@@ -48,6 +49,7 @@ pub(super) async fn post<R: Router + 'static>(
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
     headers.check_for_transaction()?;
+    let caller = visit.caller();
     let claim = Claim::of(caller, headers)?;
     let map = edge.map()?;
     // The reservation is held until the response, because keys and values stay in memory until then.
@@ -57,6 +59,7 @@ pub(super) async fn post<R: Router + 'static>(
     let (mut transaction, indexes) = txn_body::read(&body, edge.resources.limits.max_value_bytes)?;
     drop(body);
     caller.check_transaction(&transaction)?;
+    txn_activity::count(visit, &transaction);
     transaction.name = caller.transaction_name(transaction.name);
     // The JSON can be several times as large as its content.
     reservation.shrink_to(MAX_BYTES);
@@ -72,7 +75,8 @@ pub(super) async fn post<R: Router + 'static>(
     {
         return Ok(response);
     }
-    run(edge, &map, (transaction, &indexes), deadline).await
+    quota::admit_transaction(edge, visit, &transaction, deadline).await?;
+    run(edge, visit, &map, (transaction, &indexes), deadline).await
 }
 
 /// Returns the fence for the writes of the transaction.
@@ -117,6 +121,7 @@ async fn snapshot<R: Router + 'static>(
 
 async fn run<R: Router + 'static>(
     edge: &Edge<R>,
+    visit: &Visit<'_>,
     map: &Map,
     (transaction, indexes): (Transaction, &[usize]),
     deadline: Instant,
@@ -124,7 +129,9 @@ async fn run<R: Router + 'static>(
     // The priority only orders conflicting transactions roughly by age, so a wrong clock does no harm.
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let priority = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
+    let audited = txn_activity::audit(visit, &transaction);
     let outcome = edge.transactions.run(map, transaction.clone(), priority, time_left(deadline)).await;
+    txn_activity::finish(visit, audited, &transaction, &outcome);
     match outcome.answer {
         Answer::Committed { then, results, failed } => {
             let failed = if then { Vec::new() } else { txn_view::failed_json(&transaction, indexes, failed) };

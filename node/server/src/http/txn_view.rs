@@ -32,6 +32,7 @@ use super::caller::Caller;
 use super::deadline::time_left;
 use super::edge::Edge;
 use super::json::to_json;
+use super::txn_holds;
 use super::{failure, query, txn_body};
 use crate::router::Router;
 
@@ -272,7 +273,13 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Opti
         more |= open.len() > limit;
         open.truncate(limit);
     }
-    let items = open.iter().map(|(partition, view)| open_json(*partition, view)).collect();
+    let holds = txn_holds::read(edge, open.iter().map(|(partition, _)| *partition), deadline).await?;
+    let items = open.iter().map(|(partition, view)| {
+        let (holds, blocked) =
+            holds.get(&(*partition, view.pointer.id.clone())).map(|it| txn_holds::shown(caller, it)).unzip();
+        OpenTxn { holds, blocked, ..open_json(*partition, view) }
+    });
+    let items = items.collect();
     written(edge, &TxnList { items, more })
 }
 
@@ -291,5 +298,7 @@ fn open_json(partition: PartitionId, view: &View) -> OpenTxn<'_> {
         age_ms: view.age_ms,
         keys: view.keys.into(),
         participants: view.participants.iter().map(|partition| partition.0).collect(),
+        holds: None,
+        blocked: None,
     }
 }

@@ -24,6 +24,7 @@ use super::io::{IoThread, Work, local_runtime};
 use super::membership::{MemberInfo, Membership};
 use super::quarantine::{self, handle_damage};
 use super::{addresses, map_file, rejoin};
+use crate::activity::Activity;
 use crate::budgets::Budgets;
 use crate::causes::with_causes;
 use crate::config::{Config, OnDamage};
@@ -280,7 +281,7 @@ async fn serve(
     };
     let integrity = IntegrityReader::new(&config, &shared);
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security, integrity };
-    let resources = resources(&config, &parts, info);
+    let resources = resources(&config, &parts, info)?;
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
     tokio::task::spawn_local(peers::accept::serve(listener(listeners.peer)?, peers.clone()));
     tokio::task::spawn_local(parts.membership.clone().receive_maps(maps));
@@ -391,7 +392,7 @@ fn io_threads() -> u16 {
     u16::try_from(cores / 2).unwrap_or(u16::MAX).max(1)
 }
 
-fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Arc<Resources> {
+fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Result<Arc<Resources>, Error> {
     let metrics = Arc::new(Metrics::new());
     let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), info };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
@@ -401,7 +402,8 @@ fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Arc<Resour
     let connections = connections_that_fit(config.max_connections.as_usize(), files);
     let mut limits = Limits::from(config).with_max_connections(connections);
     limits.watches.max_connections = (files - connections).max(RESERVED_FOR_WATCHES);
-    Resources::new(limits, metrics, Arc::clone(&parts.security))
+    let activity = Activity::open(config, &parts.security).map_err(Error::Thread)?;
+    Ok(Resources::new(limits, metrics, Arc::clone(&parts.security), activity))
 }
 
 /// Limits the client connections to the `fit` files that are left for them. The member would have to stop if clients used all
@@ -463,6 +465,7 @@ fn spawn_lanes(
                 overlay_max_age: config.overlay.max_age.get(),
                 check_interval: config.check_interval.get(),
                 check_bytes_per_second: config.check_rate.as_usize() as u64,
+                slow_request_threshold: config.slow_request_threshold.get(),
             },
             Box::new({
                 let (data, on_damage) = (config.data.clone(), config.on_damage);

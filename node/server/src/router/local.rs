@@ -15,19 +15,30 @@ use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::Consistency;
+use annulus_core::phases::Phases;
 use annulus_core::recovery::{self, Phase, Survey};
 use annulus_core::routing::{LeaderCache, NOT_SENT, Next, REPLY_GRACE, Route, View};
 use annulus_core::time::Instant;
+use bytes::Bytes;
+use http::{Method, StatusCode};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call};
+use super::admin_call::Call;
+use super::{
+    BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call, timing,
+};
 use crate::node::integrity::IntegrityReader;
 use crate::node::membership::Membership;
 use crate::runtime::{
     Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, Waiting, WaitsFor, payload,
 };
 use crate::security::Security;
+
+/// A get that needs no round has read from the disk if it takes this time.
+const READ_FROM_DISK: Duration = Duration::from_micros(200);
+/// Largest response to a question.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 /// State that the routers of all I/O threads share.
 #[derive(Clone)]
@@ -90,6 +101,10 @@ impl NodeRouter {
         if target == Target::Here
             && let Some(reply) = self.lanes.get(self.parts.shared.lane_of(group), group, &operation)
         {
+            let took = self.parts.clock.now().since(now);
+            if took >= READ_FROM_DISK {
+                timing::add(Phases { disk_us: Phases::micros(took), ..Phases::default() });
+            }
             return Attempt::Served(Some(reply));
         }
         let is_write = operation.is_write();
@@ -138,16 +153,29 @@ impl Router for NodeRouter {
                     Ok(member) => member,
                     Err(reply) => return reply,
                 };
+                let timed = timing::current();
                 let reply = self.attempt(member, group, Cow::Borrowed(&operation), now, deadline).await;
+                let lacks_leader = matches!(
+                    reply,
+                    Reply::OutcomeUnknown(_)
+                        | Reply::Refused(Refusal::NotLeader { .. } | Refusal::NoReplica | Refusal::TimedOut)
+                );
                 let delay = match route.on_reply(member, reply, &self.parts, || self.parts.clock.now()) {
-                    Next::Reply(reply) => return reply,
+                    Next::Reply(reply) if !lacks_leader => return reply,
+                    Next::Reply(reply) => {
+                        add_wait_for_leader(self.parts.clock.now().since(now), timed);
+                        return reply;
+                    }
                     Next::Retry(delay) => delay,
                 };
                 if !delay.is_zero() {
                     // Few requests back off, so the timer is not part of every future.
                     Box::pin(sleep(delay)).await;
                 }
-                now = self.parts.clock.now();
+                let began = std::mem::replace(&mut now, self.parts.clock.now());
+                if lacks_leader {
+                    add_wait_for_leader(now.since(began), timed);
+                }
             }
         }
     }
@@ -234,9 +262,25 @@ impl Router for NodeRouter {
         }
     }
 
+    async fn ask(&self, at: &str, body: Bytes, timeout: Duration) -> Result<Bytes, String> {
+        let path = annulus_api::route::Route::AdminQuestions.path();
+        let call = Call { method: Method::POST, path, body, timeout, max_response_bytes: MAX_ANSWER_BYTES };
+        match call.send(self.parts.security.admin_tls(), at).await? {
+            (StatusCode::OK, body) => Ok(body),
+            (StatusCode::NOT_FOUND, _) => Err("it runs an older release, which sends no such report".to_owned()),
+            (status, _) => Err(format!("it responded with the status {status}")),
+        }
+    }
+
     fn is_linked(&self, member: MemberId) -> bool {
         self.parts.links.is_up(member)
     }
+}
+
+/// Counts the time of a failed attempt as consensus, except for the phases that were reported after `timed`.
+fn add_wait_for_leader(took: Duration, timed: Phases) {
+    let reported = timing::current().total().saturating_sub(timed.total());
+    timing::add(Phases { consensus_us: Phases::micros(took.saturating_sub(reported)), ..Phases::default() });
 }
 
 /// The future reply to one attempt.
@@ -262,7 +306,13 @@ impl Future for Attempt<'_> {
             Self::Sent { receiver, cancel, .. } => {
                 let reply = ready!(Pin::new(receiver).poll(context));
                 cancel.is_armed = false;
-                reply.expect("every waiter gets a reply")
+                match reply.expect("every waiter gets a reply") {
+                    Reply::Slow(phases, reply) => {
+                        timing::add(phases);
+                        *reply
+                    }
+                    reply => reply,
+                }
             }
             Self::Served(reply) => reply.take().expect("a future is not polled after its end"),
             Self::Busy => Reply::Refused(Refusal::Busy),

@@ -9,6 +9,7 @@ pub(crate) mod identify;
 mod leaders;
 pub mod local;
 mod recovery_call;
+pub(crate) mod timing;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::Consistency;
 use annulus_core::recovery::{self, Survey};
+use bytes::Bytes;
 
 pub use leaders::{Leadership, ReportedLeaders};
 
@@ -88,6 +90,12 @@ pub trait Router: 'static {
         at: Option<&str>,
         request: recovery::Request,
     ) -> impl Future<Output = Result<Survey, String>>;
+
+    /// Sends a question about its records to the member at this admin address, and returns the body of the response. The error
+    /// is a message for users.
+    fn ask(&self, _at: &str, _question: Bytes, _timeout: Duration) -> impl Future<Output = Result<Bytes, String>> {
+        std::future::ready(Err("this router has no other members".to_owned()))
+    }
 
     /// Whether the link to another member is up.
     fn is_linked(&self, member: MemberId) -> bool;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use annulus_core::lane::{DiskState, Inspection, Lane};
 use annulus_core::map::{MAX_PARTITIONS, Map};
+use annulus_core::phases::Stopwatch;
 use annulus_core::recovery::Phase;
 use annulus_core::replica::{self, Settings};
 use crossbeam_channel::{Sender, bounded};
@@ -64,6 +65,8 @@ pub struct LaneSetup {
     pub check_interval: Duration,
     /// Rate limit for the reads of regular checks.
     pub check_bytes_per_second: u64,
+    /// Time from which a whole request is slow.
+    pub slow_request_threshold: Duration,
 }
 
 /// Starts the thread that runs the lane's inspections, and returns its queue.
@@ -109,6 +112,9 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         wal: wal.clone(),
         inspections,
         waiting: Slab::new(),
+        stopwatch: Stopwatch::default(),
+        // A request can have several steps.
+        timed_from: setup.slow_request_threshold / 10,
         cancellable: HashMap::new(),
         written: 0,
         sync_waiters: VecDeque::new(),

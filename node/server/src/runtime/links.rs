@@ -127,6 +127,9 @@ impl Links {
         let bytes = match item {
             Item::Group(message) => payload::of_append(message),
             Item::Forwarded { reply: Reply::Get(Some(item)), .. } => Some(item.value.len()),
+            Item::Forwarded { reply: Reply::Slow(_, reply), .. } if let Reply::Get(Some(item)) = &**reply => {
+                Some(item.value.len())
+            }
             _ => None,
         };
         bytes.filter(|bytes| *bytes >= LARGE_BYTES)

@@ -18,8 +18,10 @@ use annulus_core::frame::{FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId, RequestId};
 use annulus_core::lane::{DiskState, Input, Inspection, Lane, Operation, Output, Pressure, Refusal, Reply, Request};
 use annulus_core::map::Map;
+use annulus_core::map::level::INSIGHT_LEVEL;
 use annulus_core::message::PeerMessage;
 use annulus_core::partition::check::CHECK_LEVEL;
+use annulus_core::phases::Stopwatch;
 use annulus_core::replica::Replica;
 use annulus_core::state::State;
 use annulus_core::time::Instant;
@@ -53,6 +55,9 @@ pub(super) struct Rounds {
     pub(super) inspections: Sender<Inspection>,
     /// Destinations of the pending requests, indexed by request id.
     pub(super) waiting: Slab<ReplyTo>,
+    pub(super) stopwatch: Stopwatch,
+    /// A reply that has taken this time in the lane reports its phases.
+    pub(super) timed_from: Duration,
     /// Pending lock waits, which their clients can cancel.
     pub(super) cancellable: HashMap<ReplyTo, RequestId>,
     /// The last round that has written something.
@@ -129,7 +134,8 @@ impl Rounds {
             self.check_repairable()?;
         }
         self.update_backpressure();
-        let output = self.lane.take_output(now)?;
+        let mut output = self.lane.take_output(now)?;
+        self.add_phases(now, &mut output);
         if let Some(writes) = &output.writes {
             self.written = writes.round();
         }
@@ -211,6 +217,7 @@ impl Rounds {
                         let _ = done.send(());
                     }
                     self.intake.persisted(proof.round());
+                    self.stopwatch.synced(now, proof.round());
                     self.lane.step(now, Input::Persisted(proof))?;
                 }
             }
@@ -246,6 +253,7 @@ impl Rounds {
             } if self.wal_waits && operation.added_bytes().is_none() => self.refuse(reply_to, Refusal::DiskFull),
             LaneInput::Request { group, operation, deadline, reply_to } => {
                 let id = RequestId(self.waiting.insert(reply_to) as u64);
+                self.stopwatch.start(now, id, operation.is_write(), self.written);
                 if operation.waits_for_lock() {
                     self.cancellable.insert(reply_to, id);
                 }
@@ -323,6 +331,24 @@ impl Rounds {
         };
         self.behind |= pressure != Pressure::None;
         self.lane.set_pressure(pressure);
+    }
+
+    /// Adds their phases to the slow replies of the round that began at this time.
+    fn add_phases(&mut self, began: Instant, output: &mut Output) {
+        for (request, hold) in output.holds.drain(..) {
+            self.stopwatch.hold(began, request, hold, self.written);
+        }
+        if output.replies.is_empty() {
+            return;
+        }
+        let (now, mut is_supported) = (self.clock.now(), None);
+        for (request, reply) in &mut output.replies {
+            let phases = self.stopwatch.phases((began, now), *request);
+            let has_level = || self.shared.map().is_some_and(|map| map.level >= INSIGHT_LEVEL);
+            if phases.total() >= self.timed_from && *is_supported.get_or_insert_with(has_level) {
+                *reply = Reply::Slow(phases, Box::new(std::mem::replace(reply, Reply::Get(None))));
+            }
+        }
     }
 
     fn dispatch(&mut self, output: Output) {

@@ -1,7 +1,7 @@
-//! The audit log: one line of JSON for each rejected request and each admin action.
+//! The audit log: one line of JSON for each rejected request, each admin action, and each change of an audited key.
 //!
-//! An event has no field for a token, a key, a value or the name of a lock. No request waits for the file: if it is too slow, lines are
-//! counted as lost. Rejections can fill only half of the queue, so that a flood of them hides no admin action.
+//! Only a change names a key. No line has a token, a value or the name of a lock. No request waits for the file: if it is too slow, lines
+//! are counted as lost. Rejections can fill only half of the queue, and changes three quarters, so that no flood hides an admin action.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -17,6 +17,7 @@ use prometheus_client::metrics::counter::Counter;
 use serde::Serialize;
 
 const QUEUE_LINES: usize = 8192;
+const USUAL_LINE_BYTES: usize = 1024;
 /// The member's ordinary log gets at most one rejection in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,7 +27,7 @@ pub(crate) struct Audit {
     lines: Option<Sender<String>>,
     logged_at: Mutex<Option<Instant>>,
     pub(super) rejections: Counter,
-    pub(super) lost_lines: Counter,
+    pub(crate) lost_lines: Counter,
 }
 
 /// A connection or a request.
@@ -77,6 +78,15 @@ impl Audit {
             let Event { port, source, subject, path, .. } = event;
             let source = source.map(tracing::field::display);
             tracing::warn!(port, source, subject, path, reason, total = self.rejections.get(), "access was rejected");
+        }
+    }
+
+    /// Queues the line of a change. A long line needs more room in the queue, which limits its memory.
+    pub(crate) fn change(&self, line: &str) {
+        let Some(lines) = &self.lines else { return };
+        let limit = QUEUE_LINES / 4 * 3 / line.len().div_ceil(USUAL_LINE_BYTES).max(1);
+        if lines.len() >= limit || lines.try_send(line.to_owned()).is_err() {
+            self.lost_lines.inc();
         }
     }
 

@@ -51,14 +51,6 @@ impl Document {
     }
 }
 
-pub(crate) fn encode(policy: &Policy, rules: &KeyspaceRules) -> Bytes {
-    Document { keyspace_rules: rules.clone(), ..Document::new(policy.clone()) }.encode()
-}
-
-pub(crate) fn decode(document: &[u8]) -> serde_json::Result<(Policy, KeyspaceRules)> {
-    Document::decode(document).map(|document| (document.policy, document.keyspace_rules))
-}
-
 /// Whether a stored document has more than the [`Policy`].
 pub(crate) fn has_parts(document: &[u8]) -> bool {
     document.starts_with(b"[")

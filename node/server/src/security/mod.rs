@@ -24,12 +24,15 @@ pub(crate) mod steps;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use annulus_access::{Clients, KeyspaceRules, MemberSecurity, MemberTlsStep, Policy, RuleIndex, Tls, Verifier};
+use annulus_access::{
+    AuditIndex, Clients, LimitIndex, MemberSecurity, MemberTlsStep, Policy, RuleIndex, Tls, Verifier,
+};
 use annulus_core::map::Map;
 use annulus_core::map::policy::{POLICY_LEVEL, Record};
 use annulus_tls::MemberTls;
 
 use self::audit::Audit;
+use self::document::Document;
 use crate::config::Config;
 
 /// An error while loading the security settings.
@@ -73,13 +76,16 @@ pub(crate) struct InEffect {
     pub(crate) verifier: Verifier,
     pub(crate) rules: RuleIndex,
     pub(crate) has_keyspace_rules: bool,
+    pub(crate) limits: LimitIndex,
+    pub(crate) has_limits: bool,
+    pub(crate) audit: AuditIndex,
 }
 
 /// Counts a link without TLS until it is dropped.
 pub(crate) struct PlainLink<'a>(&'a AtomicUsize);
 
 impl InEffect {
-    fn new(record: Record, policy: &Policy, keyspace_rules: &KeyspaceRules) -> Arc<Self> {
+    fn new(record: Record, Document { policy, keyspace_rules, limits, audit }: &Document) -> Arc<Self> {
         let verifier = Verifier::new(policy);
         let rules = RuleIndex::new(policy.rules.values()).with_keyspaces(keyspace_rules.values());
         Arc::new(Self {
@@ -89,6 +95,9 @@ impl InEffect {
             verifier,
             rules,
             has_keyspace_rules: !keyspace_rules.is_empty(),
+            limits: LimitIndex::new(limits),
+            has_limits: !limits.is_empty(),
+            audit: AuditIndex::new(audit),
         })
     }
 
@@ -106,7 +115,7 @@ impl Default for Security {
 
 impl Security {
     pub(crate) fn new(tls: Option<MemberTls>, initial: Policy, audit: Audit) -> Self {
-        let in_effect = RwLock::new(InEffect::new(Record::default(), &initial, &KeyspaceRules::new()));
+        let in_effect = RwLock::new(InEffect::new(Record::default(), &Document::new(initial.clone())));
         // Without a certificate, a member can only join an open store.
         let knows_policy = AtomicBool::new(tls.is_none());
         let (has_refreshed, has_tls_peer, plain_links) = Default::default();
@@ -143,15 +152,15 @@ impl Security {
     pub(crate) fn install(&self, record: Record) -> Result<(), Error> {
         let version = record.stamp().version;
         if version > 0 {
-            let (policy, keyspace_rules) = document::decode(record.document())?;
-            let mut other = InEffect::new(record, &policy, &keyspace_rules);
+            let document = Document::decode(record.document())?;
+            let mut other = InEffect::new(record, &document);
             let mut in_effect = self.in_effect.write().unwrap_or_else(PoisonError::into_inner);
             if version < in_effect.version() || other.record.stamp() == in_effect.record.stamp() {
                 return Ok(());
             }
             std::mem::swap(&mut *in_effect, &mut other);
             drop(in_effect);
-            self.log_policy(version, &policy);
+            self.log_policy(version, &document.policy);
         }
         Ok(())
     }
@@ -171,7 +180,7 @@ impl Security {
     /// The JSON of a version. Version 0 contains the initial settings.
     pub(crate) fn document(&self, policy: &InEffect) -> bytes::Bytes {
         match policy.version() {
-            0 => document::encode(&self.initial, &KeyspaceRules::new()),
+            0 => Document::new(self.initial.clone()).encode(),
             _ => policy.record.document().clone(),
         }
     }

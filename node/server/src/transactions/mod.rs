@@ -27,13 +27,14 @@ use annulus_core::lane::Refusal;
 use annulus_core::map::Map;
 use annulus_core::partition::Key;
 use annulus_core::partition::txn::{Decision, Name, Pointer};
+use annulus_core::phases::Phases;
 use annulus_core::txn::driver::{Driver, Timed};
 use annulus_core::txn::{Answer, Contention, Coordinator, Failure, Recovery, Seen, Snapshot, Transaction};
 use rand::Rng;
 use tokio::sync::oneshot;
 
 use crate::metrics::{Metrics, TxnKind, TxnOutcome};
-use crate::router::Router;
+use crate::router::{Router, timing};
 use drive::Runner;
 
 /// Maximum number of running transactions per I/O thread, including those that finish in the background.
@@ -107,29 +108,34 @@ impl<R: Router + 'static> Transactions<R> {
         let coordinator = if self.state.contention.borrow().is_high() { coordinator.look_first() } else { coordinator };
         let partitions = coordinator.participants();
         let (sender, receiver) = oneshot::channel();
-        let report = move |metrics: &Metrics, outcome: Outcome, took: Duration| {
+        let report = move |metrics: &Metrics, outcome: Outcome, took: Duration, phases: Phases| {
             observe(metrics, &name, &outcome, took);
             // The caller may have been dropped.
-            let _ = sender.send(outcome);
+            let _ = sender.send((outcome, phases));
         };
         if let Some(running) = self.begin() {
             let mut driver = Driver::new(coordinator, started + timeout);
             // The task continues after the client has disconnected or has received the outcome.
-            tokio::task::spawn_local(async move {
+            tokio::task::spawn_local(timing::scope(async move {
                 let State { runner, contention, metrics, .. } = &*running.0;
                 let driving = runner.drive(&mut driver, |coordinator, answer, now| {
                     let attempts = coordinator.attempts();
                     contention.borrow_mut().record(has_conditions, partitions, attempts, &answer);
-                    report(metrics, Outcome { answer, attempts, partitions }, now.since(started));
+                    report(metrics, Outcome { answer, attempts, partitions }, now.since(started), timing::current());
                 });
                 driving.await;
                 drop(running);
-            });
+            }));
         } else {
             let answer = Answer::Failed(Failure::Refused(Refusal::Busy));
-            report(&self.state.metrics, Outcome { answer, attempts: 0, partitions }, Duration::ZERO);
+            report(&self.state.metrics, Outcome { answer, attempts: 0, partitions }, Duration::ZERO, Phases::default());
         }
-        async move { receiver.await.unwrap_or(Outcome { answer: Coordinator::no_answer(), attempts: 0, partitions }) }
+        async move {
+            let lost = |_| (Outcome { answer: Coordinator::no_answer(), attempts: 0, partitions }, Phases::default());
+            let (outcome, phases) = receiver.await.unwrap_or_else(lost);
+            timing::add(phases);
+            outcome
+        }
     }
 
     /// Runs a machine in the caller's task. Returns its answer, and the time until then.

@@ -25,6 +25,7 @@ use crate::http::caller::KeyspaceAccess;
 use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
 use crate::http::gate::Gate;
+use crate::http::visit::Visit;
 use crate::router::{Leadership, Router};
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -71,12 +72,15 @@ impl<R: Router> Call<R> {
     /// Checks the credentials, the metadata and the format level.
     pub(super) async fn start(
         edge: &Rc<Edge<R>>,
+        visit: &Visit<'_>,
         credentials: Credentials,
         format: Format,
         headers: &HeaderMap,
     ) -> Result<Self, Status> {
         let convert = |problem| errors::of_problem(&edge.resources, &problem);
-        let KeyspaceAccess { name, may_write, creates } = credentials.keyspace(&edge.resources)?;
+        let (caller, KeyspaceAccess { name, may_write, creates }) = credentials.identify(&edge.resources)?;
+        visit.set_keyspace(&name);
+        visit.admit(caller, edge.resources.security.in_effect(), true).map_err(convert)?;
         let timeout = headers.get(&GRPC_TIMEOUT).map(|value| parse_timeout(value.as_bytes())).transpose()?;
         let map = edge.map().map_err(convert)?;
         if map.level < KEYSPACE_LEVEL {
@@ -199,7 +203,7 @@ impl<R: Router> Call<R> {
 
     /// Checks that the credentials are still valid for this keyspace, and still allow writes if they did.
     pub(super) fn check_access(&self) -> Result<(), Status> {
-        let access = self.credentials.keyspace(&self.edge.resources)?;
+        let (_, access) = self.credentials.identify(&self.edge.resources)?;
         if access.name != self.name {
             return Err(self.credentials.forbid(&self.edge.resources, "the subject now has another keyspace"));
         }

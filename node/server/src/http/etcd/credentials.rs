@@ -55,15 +55,16 @@ impl Credentials {
         checked.map_err(|problem| self.reject(resources, None, &problem, problem.detail()))
     }
 
-    /// Returns the caller's keyspace under the policy in effect.
-    pub(super) fn keyspace(&self, resources: &Resources) -> Result<KeyspaceAccess, Status> {
+    /// Returns the caller and its keyspace under the policy in effect.
+    pub(super) fn identify(&self, resources: &Resources) -> Result<(Rc<Caller>, KeyspaceAccess), Status> {
         let caller = self.caller(resources)?;
         let access = match &self.named {
             None => caller.keyspace(),
             Some(Ok(name)) => caller.named_keyspace(&resources.security.in_effect().rules, name),
             Some(Err(error)) => return Err(Status::invalid(format!("`Annulus-Keyspace`: {error}"))),
         };
-        access.map_err(|problem| self.reject(resources, caller.subject(), &problem, problem.detail()))
+        let access = access.map_err(|problem| self.reject(resources, caller.subject(), &problem, problem.detail()))?;
+        Ok((caller, access))
     }
 
     /// Checks the password of `Authenticate`, which is a token.

@@ -17,6 +17,8 @@ pub(super) fn of_problem(resources: &Resources, problem: &Problem) -> Status {
         Kind::Overloaded => return Status::TOO_MANY_REQUESTS,
         Kind::DiskFull => return Status::NO_SPACE,
         Kind::BodyTooLarge => return Status::TOO_LARGE,
+        Kind::RateLimited => Code::ResourceExhausted,
+        Kind::CrossSiteRequest => Code::PermissionDenied,
         Kind::Forbidden => return Status::PERMISSION_DENIED,
         Kind::Unauthenticated => return Status::INVALID_TOKEN,
         Kind::Internal => Code::Internal,

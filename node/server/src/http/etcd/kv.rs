@@ -6,9 +6,11 @@ use annulus_etcd::messages::{CompactionRequest, HeaderResponse, ResponseHeader, 
 use annulus_etcd::{Format, Method, Plan, Results, Shape, Status};
 use annulus_http::{Exchange, Response};
 
+use super::activity::Running;
 use super::call::Call;
 use super::reader::Reader;
 use super::requests::Requests;
+use crate::http::visit::Visit;
 use crate::router::Router;
 
 /// A response with items up to this size is read completely before it is sent. Then a failure can still be reported as an error.
@@ -17,6 +19,7 @@ const WHOLE_BYTES: usize = 64 * 1024;
 /// Serves Range, Put, DeleteRange and Txn.
 pub(super) async fn handle<R: Router>(
     call: &Call<R>,
+    visit: &Visit<'_>,
     method: Method,
     requests: &mut Requests,
     exchange: &Exchange<'_>,
@@ -29,7 +32,10 @@ pub(super) async fn handle<R: Router>(
     }?;
     requests.reserve(memory_bytes)?;
     let is_write = txn.writes();
-    let response = call.submit(Request::txn(call.name.clone(), txn, consistency)).await?;
+    let running = Running::start(visit, &txn);
+    let response = call.submit(Request::txn(call.name.clone(), txn, consistency)).await;
+    running.finish(response.as_ref().map(|response| &response.result));
+    let response = response?;
     let (header, outcome) = (call.header(&response.header), outcome(&shape, response.result)?);
     if shape.is_only_header() {
         return call.respond(&HeaderResponse { header });

@@ -11,6 +11,7 @@
 //! - No write is sent again after an unknown outcome. The client gets `Unavailable`.
 //! - A call with one small request and one small response needs no task, channel or timer of its own.
 
+mod activity;
 mod call;
 mod cluster;
 mod concurrency;

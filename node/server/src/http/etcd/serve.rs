@@ -1,7 +1,6 @@
 //! Checks the head of a call, and passes the call to its handler.
 
 use std::rc::Rc;
-use std::time::Instant;
 
 use annulus_api::route::Route;
 use annulus_etcd::messages::Empty;
@@ -19,6 +18,7 @@ use super::{cluster, concurrency, errors, kv, lease, watch};
 use crate::http::edge::Edge;
 use crate::http::gate::Gate;
 use crate::http::headers::Headers;
+use crate::http::visit::{Target, Visit};
 use crate::router::Router;
 
 /// Largest body of a call that needs no credentials, and of renewals over HTTP/1.
@@ -29,7 +29,8 @@ struct Received<'a, R> {
     edge: &'a Rc<Edge<R>>,
     method: Method,
     format: Format,
-    parts: Parts,
+    parts: &'a Parts,
+    visit: &'a Visit<'a>,
     /// `None` after it is read, or passed to [`Requests`].
     body: Option<Incoming>,
 }
@@ -41,10 +42,11 @@ pub(crate) async fn respond<R: Router>(
     (method, format): (Method, Format),
     request: Request<Incoming>,
 ) -> Response {
-    let (started, exchange) = (Instant::now(), Exchange::new(connection, &request));
+    let exchange = Exchange::new(connection, &request);
     let (parts, body) = request.into_parts();
     let credentials = Credentials::new(Rc::clone(gate), connection.source(), method, &parts.headers);
-    let mut received = Received { edge, method, format, parts, body: Some(body) };
+    let visit = Visit::new(edge, Target::Etcd(method), &parts, connection.source());
+    let mut received = Received { edge, method, format, parts: &parts, visit: &visit, body: Some(body) };
     let result = received.handle(credentials, &exchange).await;
     let is_http1_watch = matches!(method, Method::Watch | Method::Observe) && received.parts.version < Version::HTTP_2;
     if is_http1_watch
@@ -57,7 +59,7 @@ pub(crate) async fn respond<R: Router>(
     let response = result.unwrap_or_else(|status| status.to_response(received.format, method).map(Body::from));
     let mut closes = exchange.fault().is_some();
     if let Some(body) = &mut received.body {
-        closes = closes || !Box::pin(upload::skip(&received.parts, body)).await;
+        closes = closes || !Box::pin(upload::skip(&parts, body)).await;
         exchange.linger();
     }
     // A gRPC client keeps its connection for months, and sends its new certificate only on another one.
@@ -66,7 +68,7 @@ pub(crate) async fn respond<R: Router>(
         closes = true;
     }
     let row = (Route::ALL.len() + method as usize, method.name());
-    edge.resources.metrics.http.observe(row, &received.parts.method, http_status, started.elapsed());
+    edge.resources.metrics.http.observe(row, &received.parts.method, http_status, visit.finish(http_status));
     exchange.finish(Ok(response), closes || edge.resources.is_leaving())
 }
 
@@ -75,7 +77,7 @@ impl<R: Router> Received<'_, R> {
         let Self { edge, method, format, .. } = *self;
         let convert = |problem| errors::of_problem(&edge.resources, &problem);
         self.check_protocol()?;
-        check_headers(&self.parts, exchange.fault()).map_err(convert)?;
+        check_headers(self.parts, exchange.fault()).and_then(|()| edge.check_site(self.parts)).map_err(convert)?;
         if !matches!(method, Method::Health | Method::Version) {
             edge.wait_for_policy().await.map_err(convert)?;
         }
@@ -85,7 +87,7 @@ impl<R: Router> Received<'_, R> {
             return Box::pin(self.handle_anonymous(credentials)).await;
         }
         let is_tls = credentials.gate.is_tls();
-        let call = Call::start(edge, credentials, format, &self.parts.headers).await?;
+        let call = Call::start(edge, self.visit, credentials, format, &self.parts.headers).await?;
         let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
         let mut requests = self.requests(limit).await?;
         // The long calls have small responses, and a limit of their own.
@@ -95,7 +97,7 @@ impl<R: Router> Received<'_, R> {
         }
         match method {
             Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
-                kv::handle(&call, method, &mut requests, exchange).await
+                kv::handle(&call, self.visit, method, &mut requests, exchange).await
             }
             // Boxed, because a future is as large as its largest handler.
             _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
@@ -103,7 +105,7 @@ impl<R: Router> Received<'_, R> {
     }
 
     fn check_protocol(&mut self) -> Result<(), Status> {
-        let Parts { method, version, headers, .. } = &self.parts;
+        let Parts { method, version, headers, .. } = self.parts;
         let is_grpc =
             || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         if self.format == Format::Grpc && !(*version == Version::HTTP_2 && is_grpc()) {
@@ -137,7 +139,7 @@ impl<R: Router> Received<'_, R> {
         match method {
             Method::Health => Ok(cluster::health(edge, format)),
             Method::Version => Ok(cluster::version()),
-            _ => cluster::anonymous_members(&self.parts, format, credentials.gate.is_tls()),
+            _ => cluster::anonymous_members(self.parts, format, credentials.gate.is_tls()),
         }
     }
 

@@ -47,6 +47,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use self::lock_machine::LockMachine;
 use self::txn_machine::TxnMachine;
 use super::{Limits, Port, Resources, serve};
+use crate::activity::Activity;
 use crate::metrics::Metrics;
 use crate::router::{BootstrapError, DiskSpace, Identified, Leadership, NodeStatus, Router};
 
@@ -215,6 +216,7 @@ impl Router for Fake {
             | Operation::Check(_)
             | Operation::Keyspace(_)
             | Operation::ScanMany { .. }
+            | Operation::Usage(_)
             | Operation::ReadRestore => {
                 panic!("a test scripts these")
             }
@@ -342,7 +344,7 @@ struct Server {
 fn with_limits<F: Future<Output = ()>>(port: Port, limits: Limits, test: impl FnOnce(Server) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     LocalSet::new().block_on(&runtime, async {
-        let resources = Resources::new(limits, Arc::new(Metrics::new()), Arc::default());
+        let resources = Resources::new(limits, Arc::new(Metrics::new()), Arc::default(), Activity::default());
         let test = test(Server::serve(port, Fake::new(), resources).await);
         tokio::time::timeout(Duration::from_secs(20), test).await.expect("the test ends in time");
     });

@@ -79,6 +79,7 @@ impl Store {
             budgets: Budgets::of_process().of_lane(usize::MAX),
             history_bytes: 1 << 20,
             awaits_restore: false,
+            slow_request_threshold: Duration::MAX,
             replies,
             maps: mpsc::channel(4).0,
             abandoned: mpsc::channel(4).0,

@@ -1,0 +1,245 @@
+//! Bodies that describe the recent requests of a store: the busiest names, the slow requests, and the audited changes.
+
+use serde::{Deserialize, Serialize};
+
+use crate::names::names;
+use crate::text;
+
+/// The members whose reports a response contains.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Coverage {
+    /// Number of members of the store.
+    pub members: usize,
+    /// Names of the members that did not respond. The requests that they have received are not included.
+    pub missing: Vec<String>,
+}
+
+/// The name of a key, a prefix, a lock, a keyspace or a client.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Named {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Replaces `name` if that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name_base64: Option<String>,
+}
+
+/// The sender of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Client {
+    /// Omitted for a request without credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The IP address from which the member has received the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The start of `User-Agent`. A client can send any text in it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
+}
+
+/// The busiest names of a store. Each list starts with the most requests. Under load, the rates are estimated from samples.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Top {
+    #[serde(flatten)]
+    pub coverage: Coverage,
+    /// The rates are the means of about this time.
+    pub seconds: f64,
+    /// The requests of all clients.
+    pub requests_per_second: f64,
+    pub keys: Vec<TopRow>,
+    /// The first three levels of the keys, which end with `/`, and the prefixes of listings.
+    pub prefixes: Vec<TopRow>,
+    pub locks: Vec<TopRow>,
+    pub keyspaces: Vec<TopRow>,
+    /// A client without credentials is named by its address and its `User-Agent`.
+    pub subjects: Vec<TopRow>,
+    /// Keys whose conditions have failed, or whose transactions had to be repeated.
+    pub conflicts: Vec<TopRow>,
+    #[serde(default)]
+    pub caller: Identity,
+}
+
+/// The sender of this request.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct Identity {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The keyspace that serves its calls of the etcd API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+}
+
+/// The load on one name.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct TopRow {
+    #[serde(flatten)]
+    pub name: Named,
+    /// Whether the name has more than its first 256 bytes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+    /// The keyspace of a key or a prefix of the etcd API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+    pub requests_per_second: f64,
+    pub writes_per_second: f64,
+    /// Size of the values that are written or read.
+    pub bytes_per_second: f64,
+    /// The client that sends most of the requests. If no client sends more than half, it is one of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<Client>,
+}
+
+/// The latest slow requests of all members.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SlowRequests {
+    #[serde(flatten)]
+    pub coverage: Coverage,
+    /// The time from which the responding member calls a request slow.
+    pub threshold_ms: u64,
+    /// The newest first.
+    pub requests: Vec<SlowRequest>,
+}
+
+/// A slow request. Its four phases add up to `total_ms`.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SlowRequest {
+    /// Time of the response, in RFC 3339.
+    pub time: String,
+    /// The member that has received it.
+    pub member: String,
+    /// The method and the route, or the call of the etcd API.
+    pub operation: String,
+    /// The first 256 bytes of its first key or of its prefix.
+    #[serde(flatten)]
+    pub name: Named,
+    /// Whether the name is that of a lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lock: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<Client>,
+    /// The HTTP status. Omitted if the client has disconnected before the response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<u16>,
+    pub total_ms: f64,
+    /// Time outside the other phases: the upload, the network, and the wait for a thread or for memory.
+    pub queue_ms: f64,
+    /// Wait for a majority of the replicas, or for a leader.
+    pub consensus_ms: f64,
+    /// Wait for the disk of the leader.
+    pub disk_ms: f64,
+    /// Wait for a key or a lock that a transaction holds.
+    pub holds_ms: f64,
+    /// The header of W3C Trace Context.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<String>,
+}
+
+/// The audited changes that members still keep.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AuditLog {
+    #[serde(flatten)]
+    pub coverage: Coverage,
+    /// Whether the policy now audits the key, or a part of the prefix.
+    pub audited: bool,
+    /// Members may have dropped events before this time, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_since: Option<String>,
+    /// The newest first, by the clocks of the members.
+    pub events: Vec<AuditEvent>,
+}
+
+names! {
+    /// `update` is a put that keeps the expiry time. `delete_prefix` names one of the deleted keys.
+    #[cfg_attr(test, schemars(inline))]
+    AuditAction {
+        Put = "put",
+        Update = "update",
+        Increment = "increment",
+        Touch = "touch",
+        Delete = "delete",
+        DeletePrefix = "delete_prefix",
+        DeleteRange = "delete_range",
+    }
+}
+
+names! {
+    /// `unknown`: the request has timed out or its client has disconnected, so the change may have happened.
+    #[cfg_attr(test, schemars(inline))]
+    AuditOutcome {
+        Applied = "applied",
+        Unknown = "unknown",
+    }
+}
+
+/// A change of a key. It never contains a value.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AuditEvent {
+    /// Time of the response, in RFC 3339.
+    pub time: String,
+    /// The member that has received the request.
+    pub member: String,
+    #[cfg_attr(test, schemars(with = "AuditAction"))]
+    pub action: String,
+    /// The key, or the start of a deleted range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
+    /// The first key after a deleted range. Omitted if the range has no end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+    #[serde(default)]
+    pub client: Client,
+    #[cfg_attr(test, schemars(with = "AuditOutcome"))]
+    pub outcome: String,
+}
+
+impl Named {
+    /// Encodes a name.
+    pub fn new(bytes: &[u8]) -> Self {
+        let (name, name_base64) = text::encode_owned(bytes);
+        Self { name, name_base64 }
+    }
+
+    /// Returns the name, if there is one.
+    pub fn bytes(&self) -> Option<Vec<u8>> {
+        text::decode(self.name.as_deref(), self.name_base64.clone())
+    }
+}
+
+impl Top {
+    /// Returns the lists in the order of their fields.
+    pub fn lists_mut(&mut self) -> [&mut Vec<TopRow>; 6] {
+        let Self { keys, prefixes, locks, keyspaces, subjects, conflicts, .. } = self;
+        [keys, prefixes, locks, keyspaces, subjects, conflicts]
+    }
+}
+
+impl AuditEvent {
+    /// Returns the key.
+    pub fn key_bytes(&self) -> Vec<u8> {
+        text::decode(self.key.as_deref(), self.key_base64.clone()).unwrap_or_default()
+    }
+
+    /// Returns the end of a deleted range, if it has one.
+    pub fn end_bytes(&self) -> Option<Vec<u8>> {
+        text::decode(self.end.as_deref(), self.end_base64.clone())
+    }
+}

@@ -1,0 +1,246 @@
+//! Finds the busiest names with a fixed amount of memory.
+//!
+//! A table that is full forgets its less busy half. So a name with more than a 512th of the requests stays, and no count is too high.
+//! Each name has one candidate for its busiest client (the majority vote of Boyer and Moore, 1981).
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use annulus_api::activity::{Client, Named, Top, TopRow};
+
+/// Number of bytes of a name that are kept.
+pub(crate) const MAX_NAME_BYTES: usize = 256;
+const MAX_ROWS: usize = 1024;
+/// The rates are from the current window and the one before it.
+const WINDOW: Duration = Duration::from_secs(5);
+
+/// The lists of [`Top`], in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum List {
+    Keys,
+    Prefixes,
+    Locks,
+    Keyspaces,
+    Subjects,
+    Conflicts,
+}
+
+/// A name in one of the lists.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct Name {
+    keyspace: Option<Box<str>>,
+    bytes: Box<[u8]>,
+    is_truncated: bool,
+}
+
+/// Numbers of requests, or their rates.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Load {
+    pub(crate) requests: f64,
+    pub(crate) writes: f64,
+    pub(crate) bytes: f64,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Row {
+    load: Load,
+    client: Option<Arc<Client>>,
+    /// The requests of `client`, minus those of other clients.
+    lead: f64,
+}
+
+/// The load of all lists.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tables {
+    requests: f64,
+    rows: [HashMap<Name, Row>; 6],
+}
+
+/// The requests of the last seconds.
+#[derive(Debug)]
+pub(crate) struct Windows(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    started: Instant,
+    /// Number of the current window.
+    number: u32,
+    previous: Tables,
+    current: Tables,
+}
+
+impl Name {
+    pub(crate) fn new(keyspace: Option<&str>, name: &[u8]) -> Self {
+        let bytes = truncated(name).into();
+        Self { keyspace: keyspace.map(Box::from), bytes, is_truncated: name.len() > MAX_NAME_BYTES }
+    }
+}
+
+/// Returns the start of a name. It does not end within a character, so that text stays text.
+pub(crate) fn truncated(name: &[u8]) -> &[u8] {
+    let end =
+        str::from_utf8(name).map_or(name.len().min(MAX_NAME_BYTES), |text| text.floor_char_boundary(MAX_NAME_BYTES));
+    &name[..end]
+}
+
+impl Row {
+    fn add(&mut self, other: Self) {
+        self.load.requests += other.load.requests;
+        self.load.writes += other.load.writes;
+        self.load.bytes += other.load.bytes;
+        self.lead += if self.client == other.client { other.lead } else { -other.lead };
+        if self.lead < 0.0 || self.client.is_none() {
+            (self.client, self.lead) = (other.client, self.lead.abs());
+        }
+    }
+}
+
+impl Tables {
+    fn add(&mut self, list: usize, name: Name, row: Row) {
+        let rows = &mut self.rows[list];
+        if rows.len() >= MAX_ROWS && !rows.contains_key(&name) {
+            let mut all = Vec::from_iter(rows.drain());
+            all.select_nth_unstable_by(MAX_ROWS / 2, |one, other| {
+                other.1.load.requests.total_cmp(&one.1.load.requests)
+            });
+            rows.extend(all.into_iter().take(MAX_ROWS / 2));
+        }
+        rows.entry(name).or_default().add(row);
+    }
+
+    /// Adds the rates of one member.
+    pub(crate) fn add_report(&mut self, mut report: Top) {
+        self.requests += report.requests_per_second;
+        for (list, rows) in report.lists_mut().into_iter().enumerate() {
+            for row in rows.drain(..) {
+                let (bytes, keyspace) = (row.name.bytes().unwrap_or_default().into(), row.keyspace.map(Box::from));
+                let load = Load {
+                    requests: row.requests_per_second,
+                    writes: row.writes_per_second,
+                    bytes: row.bytes_per_second,
+                };
+                let name = Name { keyspace, bytes, is_truncated: row.truncated };
+                self.add(list, name, Row { load, client: row.client.map(Arc::new), lead: load.requests });
+            }
+        }
+    }
+
+    /// Returns up to `limit` rows of each list, with the numbers divided by `seconds`.
+    pub(crate) fn report(&self, seconds: f64, limit: usize) -> Top {
+        let rate = |count: f64| (count / seconds * 100.0).round() / 100.0;
+        let mut top = Top { seconds, requests_per_second: rate(self.requests), ..Top::default() };
+        for (list, rows) in top.lists_mut().into_iter().zip(&self.rows) {
+            let mut rows = Vec::from_iter(rows);
+            rows.sort_unstable_by(|one, other| {
+                other.1.load.requests.total_cmp(&one.1.load.requests).then(one.0.cmp(other.0))
+            });
+            list.extend(rows.into_iter().take(limit).map(|(name, row)| TopRow {
+                name: Named::new(&name.bytes),
+                truncated: name.is_truncated,
+                keyspace: name.keyspace.as_deref().map(str::to_owned),
+                requests_per_second: rate(row.load.requests),
+                writes_per_second: rate(row.load.writes),
+                bytes_per_second: rate(row.load.bytes),
+                client: row.client.as_deref().cloned(),
+            }));
+        }
+        top
+    }
+}
+
+impl Default for Windows {
+    fn default() -> Self {
+        let (previous, current) = Default::default();
+        Self(Mutex::new(State { started: Instant::now(), number: 0, previous, current }))
+    }
+}
+
+impl Windows {
+    /// Counts a sample that represents `weight` requests.
+    pub(crate) fn count(&self, now: Instant, weight: u32, client: Client, names: Vec<(List, Name, Load)>) {
+        let (weight, client) = (f64::from(weight), Arc::new(client));
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance(now);
+        state.current.requests += weight;
+        for (list, name, Load { requests, writes, bytes }) in names {
+            let load = Load { requests: requests * weight, writes: writes * weight, bytes: bytes * weight };
+            state.current.add(
+                list as usize,
+                name,
+                Row { load, client: Some(Arc::clone(&client)), lead: load.requests },
+            );
+        }
+    }
+
+    /// Returns the rates of up to `limit` names of each list.
+    pub(crate) fn report(&self, now: Instant, limit: usize) -> Top {
+        let (mut sum, current, since) = {
+            let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            state.advance(now);
+            (state.previous.clone(), state.current.clone(), state.started + WINDOW * state.number.saturating_sub(1))
+        };
+        sum.requests += current.requests;
+        for (list, rows) in current.rows.into_iter().enumerate() {
+            rows.into_iter().for_each(|(name, row)| sum.add(list, name, row));
+        }
+        sum.report(now.saturating_duration_since(since).as_secs_f64().max(1.0), limit)
+    }
+}
+
+impl State {
+    fn advance(&mut self, now: Instant) {
+        let number = now.saturating_duration_since(self.started).as_secs() / WINDOW.as_secs();
+        let number = u32::try_from(number).unwrap_or(u32::MAX);
+        if number > self.number {
+            let ended = std::mem::take(&mut self.current);
+            self.previous = if number - self.number == 1 { ended } else { Tables::default() };
+            self.number = number;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(windows: &Windows, at: Instant, subject: &str, key: &str) {
+        let load = Load { requests: 1.0, writes: 1.0, bytes: 10.0 };
+        let client = Client { subject: Some(subject.to_owned()), ..Client::default() };
+        windows.count(at, 2, client, vec![(List::Keys, Name::new(None, key.as_bytes()), load)]);
+    }
+
+    #[test]
+    fn a_busy_key_and_its_client_are_found_among_many_others() {
+        let (windows, start) = (Windows::default(), Instant::now());
+        for number in 0..50_000 {
+            count(&windows, start, "scanner", &number.to_string());
+            if number >= 20_000 && number % 100 == 0 {
+                count(&windows, start, if number % 300 == 0 { "other" } else { "flooder" }, "hot");
+            }
+        }
+        assert!(windows.0.lock().unwrap().current.rows[0].len() <= MAX_ROWS);
+        let top = windows.report(start + Duration::from_secs(2), 3);
+        let (first, rate) = (&top.keys[0], (600.0 / top.seconds).round());
+        assert_eq!((first.name.name.as_deref(), first.requests_per_second.round()), (Some("hot"), rate));
+        assert_eq!(first.client.as_ref().unwrap().subject.as_deref(), Some("flooder"));
+    }
+
+    #[test]
+    fn a_name_disappears_within_two_windows() {
+        let (windows, start) = (Windows::default(), Instant::now());
+        count(&windows, start, "a", "key");
+        assert_eq!(windows.report(start + WINDOW, 9).keys.len(), 1);
+        assert_eq!(windows.report(start + WINDOW * 2, 9).keys, []);
+    }
+
+    #[test]
+    fn the_rates_of_members_add_up() {
+        let (windows, start, mut sum) = (Windows::default(), Instant::now(), Tables::default());
+        count(&windows, start, "a", &"é".repeat(200));
+        (0..3).for_each(|_| sum.add_report(windows.report(start, 9)));
+        let row = sum.report(1.0, 9).keys.remove(0);
+        assert_eq!((row.name.name, row.truncated), (Some("é".repeat(128)), true));
+        assert_eq!([row.requests_per_second, row.bytes_per_second].map(f64::to_bits), [6.0, 60.0].map(f64::to_bits));
+    }
+}

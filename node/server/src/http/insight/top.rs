@@ -1,0 +1,59 @@
+//! `GET /v1/top`: the busiest names of the whole store.
+
+use annulus_api::activity::{Identity, Top, TopRow};
+use annulus_http::response::content;
+use annulus_http::{Problem, Response};
+
+use super::gather::{QUICK, ask_all, share};
+use super::question::Question;
+use super::view::View;
+use crate::activity::top::Tables;
+use crate::http::edge::Edge;
+use crate::http::json::to_json;
+use crate::http::query;
+use crate::router::Router;
+
+const DEFAULT_LIMIT: usize = 20;
+/// Number of rows of each list that are gathered. A caller with few rights can have its names far down.
+const MAX_ROWS: usize = 512;
+
+pub(super) async fn handle<R: Router>(
+    edge: &Edge<R>,
+    view: &View<'_>,
+    query: Option<&str>,
+) -> Result<Response, Problem> {
+    let [limit] = query::parameters(query, ["limit"])?;
+    let limit = limit.map_or(Ok(DEFAULT_LIMIT), |limit| query::limit(Some(limit)))?;
+    let all = edge.resources.insight.top.get(gather(edge)).await?;
+    let visible = |rows: &[TopRow], sees: &dyn Fn(Option<&str>, &[u8]) -> bool| {
+        let is_visible = |row: &&TopRow| sees(row.keyspace.as_deref(), &row.name.bytes().unwrap_or_default());
+        rows.iter().filter(is_visible).take(limit).cloned().collect()
+    };
+    let sees_key = |keyspace: Option<&str>, key: &[u8]| view.sees_key(keyspace, key);
+    let keyspace = view.own_keyspace.as_ref().map(ToString::to_string);
+    let top = Top {
+        coverage: all.coverage.clone(),
+        seconds: all.seconds,
+        requests_per_second: all.requests_per_second,
+        keys: visible(&all.keys, &sees_key),
+        prefixes: visible(&all.prefixes, &sees_key),
+        locks: visible(&all.locks, &|_, name| view.sees_lock(name)),
+        keyspaces: visible(&all.keyspaces, &|_, name| view.sees_keyspace(name)),
+        subjects: visible(&all.subjects, &|_, name| view.sees_subject(name)),
+        conflicts: visible(&all.conflicts, &sees_key),
+        caller: Identity { subject: view.caller.subject().map(str::to_owned), keyspace },
+    };
+    Ok(content("application/json", edge.resources.memory.hold(to_json(&top))?))
+}
+
+async fn gather<R: Router>(edge: &Edge<R>) -> Result<Top, Problem> {
+    let (map, mut sum, mut seconds) = (edge.map()?, Tables::default(), 0.0_f64);
+    let question = Question::Top { limit: share(&map).min(MAX_ROWS) };
+    let add = |_: &_, report: Result<Top, _>| {
+        let Ok(report) = report else { return };
+        seconds = seconds.max(report.seconds);
+        sum.add_report(report);
+    };
+    let coverage = ask_all(edge, &map, (&question, QUICK), add).await;
+    Ok(Top { coverage, seconds: seconds.round(), ..sum.report(1.0, MAX_ROWS) })
+}

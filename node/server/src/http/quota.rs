@@ -1,0 +1,197 @@
+//! Checks writes against the quotas of their prefixes. `limiting::ledger` decides, and this module reads the keys that it needs.
+
+use std::time::Duration;
+
+use annulus_access::Quota;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::txn::Action;
+use annulus_core::partition::usage::Amount;
+use annulus_core::partition::{Change, Consistency, Key, Write};
+use annulus_core::txn::Transaction;
+use annulus_http::{Kind, Problem};
+use futures_util::stream::iter;
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::time::{Instant, sleep};
+
+use super::deadline::time_left;
+use super::edge::Edge;
+use super::failure;
+use super::visit::Visit;
+use crate::limiting::ledger::{Exceeded, quotas_of};
+use crate::router::Router;
+
+/// Maximum time for which a write waits for the next count, and the interval of its checks.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+const WAIT_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of keys that are read at the same time.
+const CONCURRENCY: usize = 4;
+/// Size of the longest result of an increment.
+const NUMBER_BYTES: usize = 20;
+
+/// The change of one key.
+struct Planned<'a> {
+    key: &'a Key,
+    /// Whether it belongs to the branch `else`.
+    is_otherwise: bool,
+    effect: Effect,
+    /// Zero until the key is read.
+    old: Amount,
+    expires: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    /// Without `expires`, the key keeps its expiry time.
+    Put {
+        value_bytes: usize,
+        expires: Option<bool>,
+    },
+    Increment,
+    Delete,
+}
+
+/// Whether a quota applies to a key.
+pub(super) fn applies(visit: &Visit<'_>, key: &Key) -> bool {
+    quotas_of(visit.policy().limits.quotas(), key.bytes()).next().is_some()
+}
+
+/// Admits the write of one key.
+pub(super) async fn admit_write<R: Router>(
+    edge: &Edge<R>,
+    visit: &Visit<'_>,
+    write: &Write,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let effect = match &write.change {
+        Change::Put { value, ttl_ms } => Effect::Put { value_bytes: value.len(), expires: Some(ttl_ms.is_some()) },
+        Change::Update { value } => Effect::Put { value_bytes: value.len(), expires: None },
+        Change::Touch { .. } | Change::Delete => return Ok(()),
+    };
+    admit(edge, visit, vec![Planned::new(&write.key, false, effect)], deadline).await
+}
+
+/// Admits a transaction if each of its branches fits.
+pub(super) async fn admit_transaction<R: Router>(
+    edge: &Edge<R>,
+    visit: &Visit<'_>,
+    Transaction { then, otherwise, .. }: &Transaction,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let actions = then.iter().map(|action| (action, false)).chain(otherwise.iter().map(|action| (action, true)));
+    let planned = actions.filter(|(action, _)| applies(visit, action.key())).filter_map(|(action, is_otherwise)| {
+        let effect = match action {
+            Action::Put { value, ttl_ms, .. } => {
+                Effect::Put { value_bytes: value.len(), expires: Some(ttl_ms.is_some()) }
+            }
+            Action::Update { value, .. } => Effect::Put { value_bytes: value.len(), expires: None },
+            Action::Increment { .. } => Effect::Increment,
+            Action::Delete { .. } => Effect::Delete,
+            Action::Get { .. } => return None,
+        };
+        Some(Planned::new(action.key(), is_otherwise, effect))
+    });
+    let planned: Vec<_> = planned.collect();
+    if planned.is_empty() { Ok(()) } else { Box::pin(admit(edge, visit, planned, deadline)).await }
+}
+
+async fn admit<R: Router>(
+    edge: &Edge<R>,
+    visit: &Visit<'_>,
+    planned: Vec<Planned<'_>>,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let (quotas, limiter) = (visit.policy().limits.quotas(), &edge.resources.limiter);
+    let guessed = growths(quotas, &planned);
+    if limiter.ledger().reserve(Instant::now().into_std(), &guessed, true).is_ok() {
+        return Ok(());
+    }
+    let reads = iter(planned).map(|planned| planned.read(edge, deadline));
+    let growths = growths(quotas, &reads.buffered(CONCURRENCY).try_collect::<Vec<_>>().await?);
+    // The write itself needs time too.
+    let until = Instant::now() + MAX_WAIT.min(time_left(deadline) * 3 / 5);
+    loop {
+        let reserved = limiter.ledger().reserve(Instant::now().into_std(), &growths, false);
+        match reserved {
+            Ok(()) => return Ok(()),
+            Err(exceeded) if exceeded.is_certain || Instant::now() >= until => {
+                visit.count_rejection(exceeded.limit);
+                return Err(problem(visit, &exceeded));
+            }
+            Err(_) => sleep(WAIT_INTERVAL).await,
+        }
+    }
+}
+
+impl<'a> Planned<'a> {
+    fn new(key: &'a Key, is_otherwise: bool, effect: Effect) -> Self {
+        Self { key, is_otherwise, effect, old: Amount::default(), expires: None }
+    }
+
+    async fn read<R: Router>(self, edge: &Edge<R>, deadline: Instant) -> Result<Self, Problem> {
+        let group = edge.map()?.partition_of(self.key.bytes()).group();
+        let get = Operation::Get { key: self.key.clone(), consistency: Consistency::Linearizable };
+        match edge.router.submit(group, get, time_left(deadline)).await {
+            Reply::Get(None) => Ok(Self { expires: Some(false), ..self }),
+            Reply::Get(Some(item)) => {
+                let old = Amount::of_key(self.key.bytes().len(), item.value.len(), item.ttl_ms.is_some());
+                Ok(Self { old, expires: Some(item.ttl_ms.is_some()), ..self })
+            }
+            reply => Err(failure::of_key(&reply)),
+        }
+    }
+
+    fn new_amount(&self) -> Amount {
+        let key_bytes = self.key.bytes().len();
+        match self.effect {
+            Effect::Put { value_bytes, expires } => {
+                Amount::of_key(key_bytes, value_bytes, expires.or(self.expires) != Some(false))
+            }
+            // A counter must not stop at a full quota. It can grow by only a few digits.
+            Effect::Increment if self.old.keys > 0 => self.old,
+            Effect::Increment => Amount::of_key(key_bytes, NUMBER_BYTES, false),
+            Effect::Delete => Amount::default(),
+        }
+    }
+}
+
+/// Returns the amount by which each quota grows in the worse branch.
+fn growths<'a>(quotas: &'a [Quota], planned: &[Planned<'_>]) -> Vec<(&'a Quota, Amount)> {
+    let mut sums: Vec<(&Quota, [(Amount, Amount); 2])> = Vec::new();
+    for change in planned {
+        for quota in quotas_of(quotas, change.key.bytes()) {
+            let at = sums.iter().position(|(known, _)| std::ptr::eq(*known, quota)).unwrap_or_else(|| {
+                sums.push((quota, Default::default()));
+                sums.len() - 1
+            });
+            let (new, old) = &mut sums[at].1[usize::from(change.is_otherwise)];
+            *new += change.new_amount();
+            *old += change.old;
+        }
+    }
+    let growth = |(mut new, old): (Amount, Amount)| {
+        new -= old;
+        new
+    };
+    sums.into_iter().map(|(quota, [then, otherwise])| (quota, growth(then).at_least(growth(otherwise)))).collect()
+}
+
+fn problem(visit: &Visit<'_>, Exceeded { quota, limit, max, used, is_certain }: &Exceeded<'_>) -> Problem {
+    let (prefix, unit) = (&quota.keys, limit.name());
+    // The use of a wider prefix includes keys that the caller may not read.
+    let may_see = visit.caller().may(annulus_access::Can::Read, prefix.as_bytes());
+    let has = if may_see { format!(", and has {used}") } else { String::new() };
+    let problem = if *is_certain {
+        let detail = format!(
+            "the write does not fit: the prefix `{prefix}` has a quota of {max} {unit}{has}; delete keys, or raise the quota; \
+             nothing was changed"
+        );
+        Problem::new(Kind::QuotaExceeded, detail)
+    } else {
+        let detail = format!(
+            "recent writes may have used up the quota of {max} {unit} of the prefix `{prefix}`; retry when they are counted; \
+             nothing was changed"
+        );
+        Problem::temporary(Kind::RateLimited, detail)
+    };
+    problem.with("prefix", prefix.as_str()).with("resource", unit).with("limit", *max)
+}
