@@ -109,6 +109,8 @@ impl Writer {
         let backup = self.write(&started, &moment).await?;
         // If this fails, the moment expires.
         let _ = self.store.admin.end_moment(moment.id).await;
+        // If this fails, only the console lacks the backup.
+        let _ = self.store.admin.report_backup(&backup.name).await;
         Ok(Created::Written(backup))
     }
 

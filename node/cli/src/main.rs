@@ -15,6 +15,7 @@ mod data;
 mod export;
 mod history;
 mod import;
+mod insight;
 mod interrupt;
 mod key_output;
 mod keyspaces;
@@ -82,6 +83,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Plan(plan) => block_on(plan::run(plan)),
         Command::History(history) => block_on(history::run(history)),
         Command::Status(status) => block_on(status::run(status)),
+        Command::Insight(command) => block_on(insight::run(&command)),
         Command::Check(check) => block_on(check::run(check)),
         Command::Certs(certs) => certs::run(&certs),
         Command::Access(access) => block_on(access::run(access)),

@@ -200,6 +200,12 @@ impl Admin {
             .map(drop)
     }
 
+    /// Reports that the backup with this name is complete, so that the console shows it. Older releases reject the call.
+    pub async fn report_backup(&self, name: &str) -> Result<()> {
+        let body = json(&annulus_api::overview::BackupFinished { id: name.to_owned() });
+        self.run(self.message(Method::PUT, Route::AdminLastBackup.path(), body)?, Safety::Idempotent).await.map(drop)
+    }
+
     /// Returns a page, which can be empty, and the request for the next one.
     ///
     /// # Errors

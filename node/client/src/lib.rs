@@ -76,6 +76,7 @@ mod problem;
 mod reach;
 pub mod recovery;
 mod rejection;
+mod reports;
 mod request;
 mod response_memory;
 mod ring;

@@ -60,7 +60,7 @@ pub enum Failure {
     /// A check found damage, and the store has repaired it.
     #[error("{0}")]
     Repaired(String),
-    /// Damage is not repaired, or replicas differ and no majority agrees.
+    /// Damage is not repaired, replicas differ and no majority agrees, or a backup is damaged.
     #[error("{0}")]
     Damaged(String),
     /// Exit with this code and print nothing, for example to pass on a child's exit code.

@@ -429,6 +429,7 @@ impl Dev<'_> {
                  etcdctl --endpoints {first} put greeting hello\n  annulus ring{endpoint}\n"
             ),
         };
+        text.push_str(&format!("\nConsole: {scheme}://{first}/ui\n"));
         text.push_str(&format!("\nTry it:\n{examples}\nPress Ctrl-C to stop. The data is kept.\n"));
         if let Some(watcher) = watcher {
             let path = watcher.path().display();

@@ -19,7 +19,7 @@ Exit codes:
   3  Outcome unknown; the change may have been applied
   4  Store or API server unavailable
   5  Damage was found and repaired (check)
-  6  Damage is not repaired (check, status)";
+  6  Damage is not repaired (check, status), or a backup is damaged (backup get, backup scan)";
 
 /// This program as a plugin of kubectl: installed as `kubectl-annulus`, it is run as `kubectl annulus`.
 #[derive(Debug, Parser)]
@@ -59,6 +59,10 @@ pub(crate) struct Target {
 pub(crate) enum KubeCommand {
     /// Show the health of a store and its members, and the operator's next step
     Status(Status),
+    /// Open the web console of a store in a browser
+    Console(Console),
+    #[command(flatten)]
+    Insight(annulus_insight::Command<ClusterOption>),
     /// Verify and compare all replicas now; the store repairs the damage that it finds
     Check(Check),
     /// List, create, change or delete the keyspaces that clients of etcd use
@@ -116,6 +120,22 @@ pub(crate) struct Status {
     /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "If the store needs credentials, the console has the rights of its admin ServiceAccount. To see keys, sign in \
+                        there with a token that may read them. See docs/console.md"
+)]
+pub(crate) struct Console {
+    #[command(flatten)]
+    pub(crate) selection: ClusterName,
+    /// Local port [default: any free port]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) port: Option<u16>,
+    /// Only print the address, and start no browser
+    #[arg(long)]
+    pub(crate) no_browser: bool,
 }
 
 #[derive(Debug, Args)]

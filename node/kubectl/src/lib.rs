@@ -8,6 +8,7 @@
 //!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
 //!  check          ──▶ a member, which requests it from every partition
 //!  keyspaces      ──▶ a member
+//!  top, usage, slow, audit, console ──▶ a member
 //!  recover        ──▶ a member, because the operator never decides to lose data
 //!  backup, restore ─▶ a new StorageBackup or StorageCluster
 //!  backup get, scan ▶ a temporary pod, which has the Secrets and the volume of the backups
@@ -34,8 +35,10 @@ mod check;
 mod checks;
 mod cluster;
 mod connect;
+mod console;
 mod credentials;
 mod drain;
+mod insight;
 mod integrity;
 mod keyspaces;
 mod members;
@@ -66,6 +69,8 @@ pub async fn run(kube: Kube) -> Result<(), Failure> {
     let server = Server::find(&kube.target).await?;
     match kube.command {
         KubeCommand::Status(status) => status::run(&server, &status).await,
+        KubeCommand::Console(arguments) => console::run(&server, &arguments).await,
+        KubeCommand::Insight(command) => insight::run(&server, &command).await,
         KubeCommand::Check(arguments) => check::run(&server, &arguments).await,
         KubeCommand::Keyspaces(arguments) => keyspaces::run(&server, &arguments).await,
         KubeCommand::Plan(plan) => plan::run(&server, &plan).await,

@@ -119,14 +119,14 @@ impl<'a> Members<'a> {
         Err(Error::Failed(last))
     }
 
-    fn needs_credentials(&self, port: u16) -> bool {
+    pub(crate) fn needs_credentials(&self, port: u16) -> bool {
         self.cluster.security().is_some_and(|security| match port {
             CLIENT_PORT => security.clients == Clients::Authenticated || security.tls_clients == TlsClients::Required,
             _ => security.tls_members == TlsMembers::Required,
         })
     }
 
-    async fn credentials(&self) -> Result<Credentials, Error> {
+    pub(crate) async fn credentials(&self) -> Result<Credentials, Error> {
         let mut kept = self.credentials.lock().await;
         match &*kept {
             Some(Ok(credentials)) if credentials.is_fresh() => Ok(credentials.clone()),

@@ -12,6 +12,8 @@ use futures_util::FutureExt;
 use http::header::{AUTHORIZATION, HOST};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Portforwarder};
@@ -73,12 +75,7 @@ impl<'a> Request<'a> {
         let mut request = request.header(HOST, self.pod).body(Full::new(self.body.clone())).map_err(Error::failed)?;
         let exchanged = async {
             let Some(credentials) = credentials else { return exchange(stream, request).await };
-            let stream = credentials.connector.connect(self.pod, stream).await.map_err(|error| {
-                Error::Failed(format!(
-                    "the TLS handshake failed: {}",
-                    annulus_tls::explain(&error).unwrap_or(chain(&error))
-                ))
-            })?;
+            let stream = credentials.connector.connect(self.pod, stream).await.map_err(handshake_failure)?;
             request.headers_mut().insert(AUTHORIZATION, credentials.authorization.clone());
             exchange(stream, request).await
         };
@@ -97,6 +94,38 @@ impl<'a> Request<'a> {
             http::Request::builder().method(method).uri(uri).body(body.clone().into()).map_err(Error::failed)?;
         Response::read(server.client.send(request).await.map_err(Error::failed)?).await
     }
+}
+
+/// Opens a connection for many requests, with TLS if there are credentials. It ends when its sender and its last response are dropped.
+pub(crate) async fn open(
+    server: &Server,
+    (pod, port): (&str, u16),
+    credentials: Option<&Credentials>,
+) -> Result<SendRequest<Incoming>, Error> {
+    async fn start(
+        tunnel: Tunnel,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> Result<SendRequest<Incoming>, Error> {
+        let (sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(Error::failed)?;
+        // The connection reports its errors through the responses.
+        tokio::spawn(connection.map(|_| drop(tunnel)));
+        Ok(sender)
+    }
+    let forwarder = Api::<Pod>::namespaced(server.client.clone(), &server.namespace).portforward(pod, &[port]).await;
+    let mut tunnel =
+        Tunnel(forwarder.map_err(|error| Error::of_api(server, "get and create pods/portforward", error))?);
+    let stream = tunnel.0.take_stream(port).expect("this port is forwarded");
+    match credentials {
+        Some(credentials) => {
+            start(tunnel, credentials.connector.connect(pod, stream).await.map_err(handshake_failure)?).await
+        }
+        None => start(tunnel, stream).await,
+    }
+}
+
+fn handshake_failure(error: std::io::Error) -> Error {
+    Error::Failed(format!("the TLS handshake failed: {}", annulus_tls::explain(&error).unwrap_or(chain(&error))))
 }
 
 /// Shortens the most common error. Container runtimes describe it in several lines.

@@ -47,7 +47,7 @@ Exit codes:
   3  Outcome unknown; the write may have been applied
   4  Store unavailable
   5  Damage was found and repaired (check)
-  6  Damage is not repaired (check, status)";
+  6  Damage is not repaired (check, status), or a backup is damaged (backup get, backup scan)";
 
 /// Run, use and manage Annulus, a distributed key-value store.
 #[derive(Debug, Parser)]
@@ -95,7 +95,7 @@ impl Cli {
 }
 
 /// Command names of other stores and shells, each with the command to suggest.
-const COMMAND_SUGGESTIONS: [(&str, &str); 12] = [
+const COMMAND_SUGGESTIONS: [(&str, &str); 14] = [
     ("set", "put"),
     ("list", "scan"),
     ("ls", "scan"),
@@ -108,6 +108,8 @@ const COMMAND_SUGGESTIONS: [(&str, &str); 12] = [
     ("restore", "backup restore"),
     ("snapshot", "backup"),
     ("scrub", "check"),
+    ("du", "usage"),
+    ("slowlog", "slow"),
 ];
 
 /// Returns the long name of `argument` if it is an option of [`Connect`].
@@ -224,6 +226,8 @@ pub(crate) enum Command {
     History(History),
     /// Show the health of the store and its members
     Status(Status),
+    #[command(flatten)]
+    Insight(annulus_insight::Command<Connect>),
     /// Verify and compare all replicas now; the store repairs the damage that it finds
     Check(Check),
     /// Create or renew a CA and the certificates of members and users

@@ -1,0 +1,42 @@
+//! Reads the reports about a store as JSON. Releases add fields to them often, so they have no types here.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Method, StatusCode};
+
+use crate::call::Call;
+use crate::client::Client;
+use crate::directory::Target;
+use crate::error::Result;
+use crate::rejection::read_refusal;
+use crate::request::path_of;
+use crate::response_memory::ResponseMemory;
+use crate::transport::Message;
+use crate::verdict::Safety;
+
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+impl Client {
+    /// Returns the JSON of `/v1/top`, `/v1/usage`, `/v1/slow`, `/v1/audit` or `/v1/overview` from any member. `path` includes the
+    /// query. `needs` is the time for which a member may work on it, and is added to the deadline.
+    pub async fn report(&self, path: &str, needs: Duration) -> Result<Vec<u8>> {
+        let call = Call {
+            target: Target::AnyMember,
+            message: Message {
+                method: Method::GET,
+                path: path_of(path.to_owned())?,
+                headers: HeaderMap::new(),
+                body: Bytes::new(),
+            },
+            complete: None,
+            safety: Safety::Read,
+            time: self.deadline().saturating_add(needs),
+            attempt_timeout: Some(needs.saturating_add(self.deadline() / 4)),
+            max_attempts: self.max_attempts(),
+            response_memory: ResponseMemory::uncounted(MAX_RESPONSE_BYTES),
+        };
+        let reply = self.call(call).await?;
+        if reply.status == StatusCode::OK { Ok(reply.body.to_vec()) } else { Err(read_refusal(&reply)) }
+    }
+}

@@ -1,0 +1,61 @@
+//! The commands `top`, `usage`, `slow` and `audit`, for `annulus` and for `kubectl annulus`. See docs/incidents.md.
+//!
+//! Each command reads one route of any member, which gathers the result. `-o json` prints that response unchanged.
+
+#![warn(clippy::print_stderr)]
+
+mod audit;
+mod cells;
+mod slow;
+mod source;
+mod top;
+mod usage;
+
+use annulus_command::exit::Failure;
+use clap::{Args, Subcommand};
+
+pub use source::{Source, unsupported};
+
+/// A command. `T` selects the store.
+#[derive(Debug, Subcommand)]
+pub enum Command<T: Args> {
+    /// Show the busiest keys, prefixes, locks, keyspaces and clients, and the keys with the most conflicts
+    Top(Selected<top::Arguments, T>),
+    /// Show the keys and bytes under each next level of a prefix, like du
+    Usage(Selected<usage::Arguments, T>),
+    /// List the latest slow requests, with the time of each phase
+    Slow(Selected<slow::Arguments, T>),
+    /// Show which clients have changed or deleted a key
+    Audit(Selected<audit::Arguments, T>),
+}
+
+#[derive(Debug, Args)]
+#[expect(missing_docs, reason = "clap would show a doc comment as the description of each command")]
+pub struct Selected<A: Args, T: Args> {
+    #[command(flatten)]
+    arguments: A,
+    #[command(flatten)]
+    store: T,
+}
+
+impl<T: Args> Command<T> {
+    /// Returns the options that select the store.
+    pub fn selection(&self) -> &T {
+        match self {
+            Self::Top(Selected { store, .. })
+            | Self::Usage(Selected { store, .. })
+            | Self::Slow(Selected { store, .. })
+            | Self::Audit(Selected { store, .. }) => store,
+        }
+    }
+
+    /// Runs the command.
+    pub async fn run(&self, source: &impl Source) -> Result<(), Failure> {
+        match self {
+            Self::Top(top) => top::run(source, &top.arguments).await,
+            Self::Usage(usage) => usage::run(source, &usage.arguments).await,
+            Self::Slow(slow) => slow::run(source, &slow.arguments).await,
+            Self::Audit(audit) => audit::run(source, &audit.arguments).await,
+        }
+    }
+}

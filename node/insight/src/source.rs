@@ -1,0 +1,58 @@
+//! Reads a report from a store, and prints it.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use annulus_command::exit::Failure;
+use annulus_command::output::Format;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use serde::de::DeserializeOwned;
+
+/// A way to reach the members of a store.
+pub trait Source {
+    /// Sends `GET` for a path with its query to any member, and returns the body of a successful response. `needs` is the time for
+    /// which the member may work on it.
+    fn get(&self, path: &str, needs: Duration) -> impl Future<Output = Result<Vec<u8>, Failure>>;
+}
+
+/// Time in which a member gathers the reports of the others.
+pub(crate) const GATHER_TIME: Duration = Duration::from_secs(5);
+
+/// A response, as it was sent and parsed.
+pub(crate) struct Report<T> {
+    json: Vec<u8>,
+    pub(crate) body: T,
+}
+
+/// Returns the error for a member that does not know the route.
+pub fn unsupported() -> Failure {
+    Failure::Refused(
+        "this command needs a member of a newer release; an older member or a sidecar has responded".to_owned(),
+    )
+}
+
+/// Encodes the value of a query parameter.
+pub(crate) fn parameter(value: &[u8]) -> String {
+    percent_encode(value, NON_ALPHANUMERIC).to_string()
+}
+
+impl<T: DeserializeOwned> Report<T> {
+    pub(crate) async fn get(source: &impl Source, path: &str, needs: Duration) -> Result<Self, Failure> {
+        let json = source.get(path, needs).await?;
+        let body = serde_json::from_slice(&json);
+        Ok(Self {
+            body: body.map_err(|error| Failure::Unavailable(format!("the response can't be read: {error}")))?,
+            json,
+        })
+    }
+
+    /// Prints the JSON on one line, or else the lines of `text`.
+    pub(crate) fn print(&self, format: Format, text: impl FnOnce(&T) -> Vec<String>) -> Result<(), Failure> {
+        let mut out = io::BufWriter::new(io::stdout().lock());
+        match format {
+            Format::Json => out.write_all(&[self.json.trim_ascii_end(), b"\n"].concat())?,
+            Format::Text => text(&self.body).iter().try_for_each(|line| writeln!(out, "{line}"))?,
+        }
+        Ok(out.flush()?)
+    }
+}
