@@ -6,6 +6,7 @@ mod backups;
 mod damage;
 mod dev;
 mod etcd_watches;
+mod incidents;
 mod keyspaces;
 mod large;
 mod memory;

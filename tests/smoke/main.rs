@@ -3,6 +3,7 @@
 mod backups;
 mod compare;
 mod etcd;
+mod incidents;
 mod keys;
 mod locks;
 mod membership;

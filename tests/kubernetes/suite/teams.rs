@@ -40,6 +40,7 @@ async fn two_teams_share_a_store_and_reach_only_their_own_data() {
     for (team, other) in [(&a, &b), (&b, &a)] {
         grant_itself_more(&store, team, other).await;
         tokio::join!(deny_the_data(&team.sidecar, team, other), deny_the_data(&team.direct, team, other));
+        deny_the_reports(team, other).await;
         deny_the_members(&store, team).await;
         other.check_own_data().await;
     }
@@ -167,9 +168,23 @@ async fn deny_the_data(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) {
         assert!(!page.contains(other.namespace) && page.contains(team.namespace) == has_own, "{line}: {page}");
         sent.push(line.to_owned());
     }
-    for (route, method) in operations("/v1/") {
+    for (route, method) in operations("/v1/").filter(|(route, _)| is_relayed(*route)) {
         let mut paths = sent.iter().filter_map(|line| line.strip_prefix(method)?.trim().split('?').next());
         assert!(paths.any(|path| Route::of(Port::Client, path) == route), "{method} of {route:?} is not tested");
+    }
+}
+
+fn is_relayed(route: Route) -> bool {
+    route.declaration().ports.contains(&Port::Sidecar)
+}
+
+/// Only members serve the reports about the store.
+async fn deny_the_reports(team: &Team<'_>, other: &Team<'_>) {
+    for (route, method) in operations("/v1/").filter(|(route, _)| !is_relayed(*route)) {
+        let status = if route == Route::Overview { 403 } else { 200 };
+        let report = team.direct.expect(status, &format!("{method} {}", route.path()), "").await.text();
+        assert!(!report.contains(other.namespace), "{route:?}: {report}");
+        assert!(route != Route::Usage || report.contains(team.namespace), "{report}");
     }
 }
 

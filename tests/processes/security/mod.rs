@@ -4,6 +4,7 @@ pub(crate) mod connection;
 mod credentials;
 mod isolation;
 mod replication;
+mod reports;
 mod routes;
 pub(crate) mod secured;
 mod transitions;

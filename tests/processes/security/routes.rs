@@ -65,7 +65,16 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::AdminMember => one("/admin/v1/members/none", Value::Null),
         Route::AdminDrain => one("/admin/v1/members/none/drain", Value::Null),
         Route::AdminEvict => one("/admin/v1/leaders/evict?for=never", Value::Null),
+        Route::Usage => one("/v1/usage?prefix=a", Value::Null),
+        Route::Audit => vec![("key", "/v1/audit?key=a", Value::Null), ("prefix", "/v1/audit?prefix=a", Value::Null)],
+        Route::ConsoleFile => one("/ui/index.html", Value::Null),
         Route::Txns
+        | Route::Top
+        | Route::Slow
+        | Route::Overview
+        | Route::Console
+        | Route::AdminLastBackup
+        | Route::AdminQuestions
         | Route::Ring
         | Route::Health
         | Route::Ready
