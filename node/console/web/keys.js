@@ -96,7 +96,8 @@ class Browser {
     const go = (/** @type {Bytes} */ text, /** @type {string} */ action) =>
       (location.hash = action === 'Open key' && text ? this.#keyLink(text) : this.#link({ prefix: text }));
     const linkAt = (/** @type {string | undefined} */ at) => link(source.page, { prefix, start, key, revision: at });
-    const isDenied = listing.poll.error?.isDenied;
+    // An administrator sees the usage and the audit log of `/v1` without the right to list its keys.
+    const isDenied = isKeyspace && listing.poll.error?.isDenied;
     const details = panel
       ? h(
           'div.stack.details',

@@ -4,6 +4,7 @@ import { fromText } from './bytes.js';
 import { h } from './dom.js';
 import { escapeAll, pieces } from './escapes.js';
 import { clock, count, date, some } from './format.js';
+import { requestSignIn } from './session.js';
 
 /** @import { Client, Gathered } from '../api.js' */
 /** @import { Bytes } from './bytes.js' */
@@ -177,7 +178,7 @@ export function choice(label, options, current, choose) {
  * @returns {Child}
  */
 export function loaded({ value, error, time }, denied, view) {
-  if (error?.isDenied) return h('p.empty.denied', icon('lock'), h('span', prose(denied)));
+  if (error?.isDenied) return h('div.empty.denied', h('p', icon('lock'), prose(denied)), button('Use another token', requestSignIn));
   if (value === undefined) return error ? notice('warn', prose(error.message), ' The console keeps trying.') : empty('Loading…');
   // The whole page has a notice if the member does not respond.
   const warning = error && error.status !== 0 && notice('warn', `This is the state of ${clock(time)}. `, prose(error.message));

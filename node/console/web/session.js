@@ -23,6 +23,10 @@ export function useToken(token) {
   redraw();
 }
 
+export function requestSignIn() {
+  session.signIn = 'requested';
+}
+
 /** Handles a 401 for a request of the session with this number. @param {number} number */
 export function requireSignIn(number) {
   if (number !== session.number) return;

@@ -5,7 +5,7 @@ import { clock } from './format.js';
 import { pausedAt, togglePause } from './live.js';
 import { badge, button, icon, notice } from './parts.js';
 import { link } from './route.js';
-import { session, useToken } from './session.js';
+import { requestSignIn, session, useToken } from './session.js';
 import { recall, remember } from './storage.js';
 
 /** @import { Store } from './store.js' */
@@ -62,7 +62,7 @@ function account(store) {
   const name = subject && h('bdi.muted.wide', subject);
   if (session.token) return [name, button('Sign out', () => useToken(''), 'quiet')];
   // Members accept tokens only over TLS.
-  return [name, location.protocol === 'https:' && button('Sign in', () => (session.signIn = 'requested'), 'quiet')];
+  return [name, location.protocol === 'https:' && button('Sign in', requestSignIn, 'quiet')];
 }
 
 /** The policy of the page forbids requests to other members, so this links to their consoles. @param {Store} store */

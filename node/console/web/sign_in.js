@@ -20,7 +20,8 @@ export function signInView() {
     h('label', { for: 'token' }, 'Token'),
     h('input', { ...field, mounted: (input) => input.focus() }),
     h('button.primary', 'Sign in'),
-    session.signIn !== 'required' && button('Continue without a token', () => useToken('')),
+    session.signIn === 'requested' && button('Cancel', () => (session.signIn = undefined)),
+    session.signIn === 'rejected' && button('Continue without a token', () => useToken('')),
     h('p.muted', prose('An administrator creates a token with `annulus access token create`.')),
   );
 }
