@@ -38,12 +38,6 @@ pub(crate) fn lifetime(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": r"^[0-9]{1,7}(m|h|d)$" })
 }
 
-/// Grants by namespace. The API server needs both bounds to estimate the cost of the grants' rules.
-pub(crate) fn limits(generator: &mut SchemaGenerator) -> Schema {
-    let grant = generator.subschema_for::<crate::storage_access::Grant>();
-    json_schema!({ "type": "object", "maxProperties": 128, "additionalProperties": { "type": "array", "maxItems": 64, "items": grant } })
-}
-
 /// The name of a StorageCluster in the same namespace.
 #[cfg(feature = "kubernetes")]
 pub(crate) fn cluster_name(_: &mut SchemaGenerator) -> Schema {

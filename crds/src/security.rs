@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{AuditedPrefixes, Limits};
@@ -222,7 +222,7 @@ pub struct Access {
     /// A namespace without an entry can grant all rights on keys and locks that start with its name and a slash.
     /// Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(schema_with = "schema::limits")]
+    #[schemars(schema_with = "grants_schema")]
     pub limits: BTreeMap<String, Vec<Grant>>,
     /// Request rate and quotas of each listed namespace. They apply also if its StorageAccess resources have no limits. The
     /// ServiceAccounts that these resources name share requestsPerSecond. With quotas, the namespace can grant write only under
@@ -237,6 +237,12 @@ pub struct Access {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 129))]
     pub keyspaces: BTreeMap<String, KeyspaceLimits>,
+}
+
+/// Grants by namespace. The API server needs both bounds to estimate the cost of the grants' rules.
+fn grants_schema(generator: &mut SchemaGenerator) -> Schema {
+    let grant = generator.subschema_for::<Grant>();
+    json_schema!({ "type": "object", "maxProperties": 128, "additionalProperties": { "type": "array", "maxItems": 64, "items": grant } })
 }
 
 /// Limits on the keyspaces of one namespace.

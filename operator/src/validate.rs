@@ -200,6 +200,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_lower_maximum_cancels_a_growth_but_shrinks_no_volume() {
+        for (max, capacity_gib, size) in [("9Gi", 1, "4Gi"), ("2Gi", 1, "2Gi"), ("2Gi", 4, "4Gi")] {
+            let storage = serde_json::json!({"size": "1Gi", "autoGrow": {"maxSize": max}});
+            let mut spec = serde_json::from_value(serde_json::json!({"storage": storage})).unwrap();
+            let (requested_bytes, capacity_bytes) = (4 << 30, capacity_gib << 30);
+            let volume = Volume { requested_bytes, capacity_bytes, grown_bytes: Some(4 << 30), ..Volume::default() };
+            let members = BTreeMap::from([("demo-a".to_owned(), Member { volume: Some(volume), ..Member::default() })]);
+            assert_eq!((settle(&mut spec, &members, &Store::None), &*spec.storage.size), (Vec::new(), size));
+        }
+    }
+
+    #[test]
     fn a_size_is_too_small_only_below_both_the_claim_and_the_volume() {
         for (requested_bytes, capacity_bytes, problems) in [(1000, 1024, 0), (9000, 1000, 0), (2000, 2000, 1)] {
             let mut spec = serde_json::from_value(serde_json::json!({"storage": {"size": "1000"}})).unwrap();
