@@ -3,6 +3,7 @@
 pub(crate) mod connection;
 mod credentials;
 mod isolation;
+mod limit_commands;
 mod replication;
 mod reports;
 mod routes;

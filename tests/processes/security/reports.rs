@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use annulus_access::{Can, Grant};
-use annulus_core::map::level::INSIGHT_LEVEL;
 use annulus_harness::{problem, until};
 use serde_json::{Value, json};
 
@@ -12,7 +11,6 @@ use super::secured::{Secured, WAIT_LIMIT, owning};
 async fn with_teams(parts: Value) -> Secured {
     let users = [("alice", owning("apple/")), ("bob", owning("berry/")), ("root", vec![Grant::store(&[Can::Admin])])];
     let secured = Secured::with_users(3, &users).await;
-    secured.store.until_format_level(INSIGHT_LEVEL).await;
     let mut admin = secured.admin(0).await;
     let mut policy = admin.expect(200, "GET /admin/v1/policy", "").await.json();
     policy.as_object_mut().unwrap().extend(parts.as_object().unwrap().clone());

@@ -131,6 +131,7 @@ async fn decision(secured: &Secured, address: &str, caller: &str, head: &str, bo
         401 => "401",
         403 => "403",
         200 if head.contains("renewals") && response.json()["locks"][0]["problem"]["status"] == 403 => "403",
+        400 if head.starts_with("HEAD") && tls.is_none() => "tls",
         400 if problem(&response) == "tls-required" => "tls",
         400 | 500.. if head.contains(" /v1/") => panic!("{head}: {}", response.text()),
         _ => "ok",

@@ -1,0 +1,67 @@
+//! The commands that set limits and audited prefixes, and programs that don't know these parts of the policy.
+
+use annulus_access::Token;
+use annulus_harness::Dev;
+use serde_json::json;
+
+use crate::keyspaces::scene::json_of;
+
+const RULE: &str = "
+spec:
+  subjects: [{user: alice}]
+  allow: [{keys: orders/, can: [write]}]
+  limits: {requestsPerSecond: 9, quotas: [{keys: orders/, maxKeys: 5}]}
+";
+
+#[tokio::test]
+async fn limits_and_audited_prefixes_stay_until_they_are_removed() {
+    let mut dev = Dev::new().await;
+    dev.set_members(1);
+    dev.start();
+    dev.until_ready().await;
+    let shell = dev.shell();
+    shell.write("orders.yaml", RULE);
+    for command in [
+        "apply -f orders.yaml",
+        "quota a/ --bytes 1KiB",
+        "quota a/ --keys 2",
+        "rate bob 7",
+        "audit a/",
+        "audit b/ --keyspace shop",
+    ] {
+        shell.run(&format!("access {command}"), 0);
+    }
+
+    let client = annulus_client::Client::builder([dev.address(0)]).build().unwrap();
+    let admin = client.admin().await.unwrap();
+    let mut policy = admin.policy().await.unwrap();
+    policy.policy.tokens.push(Token::new("carol", b"0123456789abcdef"));
+    admin.put_policy(&policy).await.unwrap();
+
+    let lists = || ["quota", "rate", "audit"].map(|list| json_of(&shell, &format!("access {list}")));
+    let quotas = json!([
+        {"prefix": "a/", "max_bytes": 1024, "max_keys": 2, "rule": "annulus-quotas"},
+        {"prefix": "orders/", "max_bytes": null, "max_keys": 5, "rule": "orders"},
+    ]);
+    let rates = json!([
+        {"subject": "alice", "requests_per_second": 9, "rule": "orders"},
+        {"subject": "bob", "requests_per_second": 7, "rule": "annulus-rate:bob"},
+    ]);
+    let audited = json!([{"prefix": "a/", "keyspace": null}, {"prefix": "b/", "keyspace": "shop"}]);
+    assert_eq!(lists(), [quotas, rates, audited]);
+
+    shell.check("access quota orders/ --remove", 1, "a part of rule `orders`");
+    shell.check("access rate carol --remove", 1, "there is no limit");
+    shell.check("access audit b/ --remove", 1, "not an audited prefix");
+    for command in [
+        "delete orders",
+        "quota a/ --remove",
+        "rate bob --remove",
+        "audit a/ --remove",
+        "audit b/ --keyspace shop --remove",
+    ] {
+        shell.run(&format!("access {command}"), 0);
+    }
+    assert_eq!(lists(), [json!([]), json!([]), json!([])]);
+    assert_eq!(json_of(&shell, "access list"), json!({}));
+}
