@@ -52,7 +52,9 @@ export function chart(title, samples, series, format, cursor) {
       return { line: `M${points}h0`, area: `M${x(run[0])} ${HEIGHT}L${points}V${HEIGHT}z` };
     });
     const [area, line] = [parts.map((part) => part.area).join(''), parts.map((part) => part.line).join('')];
-    return h('g', { class: colour }, h('path.area', { d: area }), h('path.line', { d: line }));
+    // A red line at zero would look like a problem.
+    const isZero = samples.every((sample) => !sample[field]);
+    return h('g', { class: isZero ? 'absent' : colour }, h('path.area', { d: area }), h('path.line', { d: line }));
   });
   const legend = series.map(({ label, colour, field }) => {
     const value = shown?.[field];

@@ -28,7 +28,7 @@ export function size(bytes) {
 
 /** Rounds down, so that 100 % means full. @param {number} share */
 export function percent(share) {
-  return `${Math.floor(share * 100 + 1e-9)} %`;
+  return share > 0 && share < 0.01 ? '< 1 %' : `${Math.floor(share * 100 + 1e-9)} %`;
 }
 
 /** @param {number} ms */

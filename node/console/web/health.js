@@ -120,9 +120,9 @@ function* damage(members) {
 
 /** @param {MemberState[]} members @returns {Generator<Finding>} */
 function* disks(members) {
-  const full = members.filter(({ diskShare = 0 }) => fullness(diskShare)).sort((a, b) => (b.diskShare ?? 0) - (a.diskShare ?? 0));
+  const full = members.filter(({ diskShare = 0 }) => fullness(diskShare));
   if (full.length === 0) return;
-  const share = full[0].diskShare ?? 0;
+  const share = Math.max(...full.map(({ diskShare = 0 }) => diskShare));
   yield {
     level: fullness(share) ?? 'warn',
     text:
@@ -184,7 +184,7 @@ function* failures(samples) {
 function* changes(ring, members) {
   if (ring.moves.length > 0) {
     const text = `${plural(ring.moves.length, 'replica is', 'replicas are')} moving.`;
-    yield { level: 'info', text, remedy: 'The store keeps serving. `annulus plan --watch` shows the progress.' };
+    yield { level: 'info', text, remedy: '`annulus plan --watch` shows the progress.' };
   }
   const versions = [...new Set(members.flatMap(({ report }) => (report ? [report.version] : [])))];
   if (versions.length > 1) yield { level: 'info', text: `The members run different releases: ${some(versions.sort())}.` };

@@ -35,11 +35,10 @@ function listed({ key, mod_revision, lease }) {
 /** @param {string | undefined} revision Reads show this revision, or else the current one. @returns {Source} */
 export function keyspace(revision) {
   /** @type {Source['list']} */
-  const list = (prefix, start, limit, signal) =>
-    currentOrStale(async (serializable) => {
-      const { kvs = [], more = false } = await range({ ...keysOf(prefix, start), limit, keys_only: true, revision, serializable }, signal);
-      return { items: kvs.map(listed), hasMore: more };
-    });
+  const list = async (prefix, start, limit, serializable, signal) => {
+    const { kvs = [], more = false } = await range({ ...keysOf(prefix, start), limit, keys_only: true, revision, serializable }, signal);
+    return { items: kvs.map(listed), hasMore: more };
+  };
   return {
     page: 'keyspace',
     versionName: 'revision',
@@ -74,7 +73,7 @@ export function keyspace(revision) {
         const { count = 0 } = await range({ ...keysOf(name), count_only: true, revision }, signal);
         return { keys: Number(count), accuracy: /** @type {const} */ ('exact') };
       };
-      const { rows } = await listLevel({ list }, prefix, '', signal);
+      const { rows } = await listLevel({ list }, prefix, '', false, signal);
       const entries = [];
       for (const { name } of rows.filter((row) => !row.item).slice(0, COUNTED_PREFIXES)) {
         entries.push({ name_base64: btoa(name), ...(await amount(name)) });

@@ -3,6 +3,7 @@
 import { DELIMITER, childPrefix, field, parentOf } from './bytes.js';
 import { h } from './dom.js';
 import { duration } from './format.js';
+import { currentOrStale } from './http.js';
 import { Poll, now } from './live.js';
 import { card, empty, icon, loaded, name, staleNotice, table } from './parts.js';
 import { listLevel } from './source.js';
@@ -23,7 +24,7 @@ export class Listing {
     this.source = source;
     this.prefix = prefix;
     this.start = start;
-    this.poll = new Poll(signal, INTERVAL_MS, () => listLevel(source, prefix, start, signal));
+    this.poll = new Poll(signal, INTERVAL_MS, () => currentOrStale((isStale) => listLevel(source, prefix, start, isStale, signal)));
   }
 
   /** Loads the page again if the change can affect it. @param {Change | undefined} change */

@@ -41,7 +41,7 @@ export class MemberTable {
         table('Members', page, ({ id }) => ({ key: id, class: id === picture.selected && 'selected' }), [
           { title: 'Member', cell: (member) => nameCell(member, picture) },
           { title: 'State', cell: stateCell },
-          members.some((member) => member.zone) && { title: 'Zone', class: 'wide', cell: (member) => member.zone },
+          members.some((member) => member.zone) && { title: 'Zone', class: 'wide unbroken', cell: (member) => member.zone },
           { title: 'Leads', class: 'number', cell: (member) => count(member.leads) },
           { title: 'Replicas', class: 'number wide', cell: (member) => count(member.replicas) },
           hasReports && { title: 'Requests/s', class: 'number wide', cell: rate },
@@ -78,18 +78,18 @@ export class MemberTable {
 function nameCell({ id, name, colour, client_address }, picture) {
   const properties = {
     type: 'button',
-    title: 'Highlight in the ring',
+    title: `${client_address}. Choose it to highlight its replicas in the ring.`,
     'aria-pressed': String(id === picture.selected),
     onclick: () => picture.toggle(id),
   };
-  return [h('button.plain', properties, h('span.swatch', { class: colour }), name), h('span.muted.wide.address', client_address)];
+  return h('button.plain', properties, h('span.swatch', { class: colour }), name);
 }
 
 /** @param {MemberState} member */
 function stateCell(member) {
   const { level, text } = conditionOf(member);
   const reason = member.error ?? member.report?.not_ready?.[0];
-  return [badge(level, text), reason && h('small.wide', reason)];
+  return [badge(level, text), reason && h('small.wide.reason', { title: reason }, reason)];
 }
 
 /** @param {MemberState} member */

@@ -19,13 +19,12 @@ export const plainKeys = {
   versionName: 'version',
   hasTtl: true,
 
-  list: (prefix, start, limit, signal) =>
-    currentOrStale(async (isStale) => {
-      const query = { prefix, start: start.slice(0, MAX_KEY_BYTES) || undefined, limit: String(limit), ...consistency(isStale) };
-      /** @type {Page<Item>} */
-      const page = await json('v1/kv', { query, signal });
-      return { items: page.items.map(listed), hasMore: page.cursor !== null };
-    }),
+  async list(prefix, start, limit, isStale, signal) {
+    const query = { prefix, start: start.slice(0, MAX_KEY_BYTES) || undefined, limit: String(limit), ...consistency(isStale) };
+    /** @type {Page<Item>} */
+    const page = await json('v1/kv', { query, signal });
+    return { items: page.items.map(listed), hasMore: page.cursor !== null };
+  },
 
   read: (key, previous, signal) =>
     currentOrStale(async (isStale) => ({

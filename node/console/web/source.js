@@ -9,7 +9,7 @@ import { childPrefix, prefixEnd } from './bytes.js';
  * In a keyspace, the version is the revision of the last change.
  * @typedef {{key: Bytes, version: string, expiresAt?: number, lease?: string}} Listed
  */
-/** @typedef {{items: Listed[], hasMore: boolean, isStale: boolean}} Batch */
+/** @typedef {{items: Listed[], hasMore: boolean}} Batch */
 /** @typedef {Listed & {value: Bytes}} Entry */
 /** @typedef {{key: Bytes, action: 'put' | 'delete' | 'expire'}} Change */
 /** A number is a TTL in milliseconds. @typedef {'keep' | 'none' | number} Expiry */
@@ -24,7 +24,7 @@ import { childPrefix, prefixEnd } from './bytes.js';
  * @property {string} page
  * @property {'version' | 'revision'} versionName
  * @property {boolean} hasTtl Whether a write can set a TTL.
- * @property {(prefix: Bytes, start: Bytes, limit: number, signal: AbortSignal) => Promise<Batch>} list
+ * @property {(prefix: Bytes, start: Bytes, limit: number, isStale: boolean, signal: AbortSignal) => Promise<Batch>} list
  * @property {(key: Bytes, previous: Entry | undefined, signal: AbortSignal) => Promise<{entry?: Entry, isStale: boolean}>} read
  * @property {(write: Write) => Promise<'applied' | 'conflict' | 'unknown'>} write
  * @property {(prefix: Bytes, signal: AbortSignal) => AsyncIterable<Change | undefined>} watch Yields `undefined` when it has started.
@@ -40,24 +40,23 @@ const MAX_REQUESTS = 20;
 /**
  * Lists one page of the keys and the longer prefixes directly below a prefix. It skips the keys of each longer prefix, so its cost does
  * not depend on their number. `next` is the start of the next page.
- * @param {Pick<Source, 'list'>} source @param {Bytes} prefix @param {Bytes} start @param {AbortSignal} signal
- * @returns {Promise<{rows: Row[], next?: Bytes, isStale: boolean}>}
+ * @param {Pick<Source, 'list'>} source @param {Bytes} prefix @param {Bytes} start @param {boolean} isStale @param {AbortSignal} signal
+ * @returns {Promise<{rows: Row[], next?: Bytes}>}
  */
-export async function listLevel(source, prefix, start, signal) {
+export async function listLevel(source, prefix, start, isStale, signal) {
   /** @type {Row[]} */
   const rows = [];
-  let [next, isStale] = [start > prefix ? start : prefix, false];
+  let next = start > prefix ? start : prefix;
   for (let requests = 0; requests < MAX_REQUESTS; requests++) {
-    const batch = await source.list(prefix, next, BATCH_KEYS, signal);
-    isStale ||= batch.isStale;
+    const batch = await source.list(prefix, next, BATCH_KEYS, isStale, signal);
     for (const item of batch.items) {
       if (item.key < next) continue;
-      if (rows.length === PAGE_ROWS) return { rows, next, isStale };
+      if (rows.length === PAGE_ROWS) return { rows, next };
       const child = childPrefix(item.key, prefix);
       rows.push(child ? { name: child } : { name: item.key, item });
       next = child ? prefixEnd(child) : `${item.key}\0`;
     }
-    if (!batch.hasMore) return { rows, isStale };
+    if (!batch.hasMore) return { rows };
   }
-  return { rows, next, isStale };
+  return { rows, next };
 }
