@@ -60,11 +60,15 @@ def new_folder() -> Iterator[Path]:
 
 
 @contextmanager
-def running(command: list[str], folder: Path) -> Iterator[Path]:
-    """Runs a program that keeps its files in `folder`, and then kills it with its children. Yields the path of its log."""
+def running(command: list[str], folder: Path, pipes: tuple[int, int] | None = None) -> Iterator[Path]:
+    """Runs a program that keeps its files in `folder`, and then kills it with its children. Yields the path of its log.
+
+    `pipes` are its standard input and output.
+    """
     variables = environment(dict.fromkeys(["HOME", "TMPDIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"], str(folder)))
     with (folder / "log").open("wb") as log:
-        process = subprocess.Popen(command, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0)
+        stdin, stdout = pipes or (subprocess.DEVNULL, log.fileno())
+        process = subprocess.Popen(command, env=variables, stdin=stdin, stdout=stdout, stderr=log, process_group=0)
     try:
         yield folder / "log"
     finally:
@@ -73,12 +77,16 @@ def running(command: list[str], folder: Path) -> Iterator[Path]:
         process.wait()
 
 
+def chromium_command(folder: Path) -> list[str]:
+    # Chromium's sandbox does not start as root.
+    flags = CHROMIUM_FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else [])
+    return [find_program("chromium"), *flags, f"--user-data-dir={folder}/profile"]
+
+
 @contextmanager
 def chromium(url: str) -> Iterator[Path]:
     """Opens a page in a new profile. Yields the path of the log."""
-    # Chromium's sandbox does not start as root.
-    flags = CHROMIUM_FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else [])
-    with new_folder() as folder, running([find_program("chromium"), *flags, f"--user-data-dir={folder}/profile", url], folder) as log:
+    with new_folder() as folder, running([*chromium_command(folder), url], folder) as log:
         yield log
 
 

@@ -7,6 +7,6 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
 
 from local_store import Store, environment, send
 from tcp_proxy import HOST, Port, Proxy
-from waiting import PATIENCE_SECONDS, until
+from waiting import PATIENCE_SECONDS, in_background, throughout, until
 
-__all__ = ["HOST", "PATIENCE_SECONDS", "Port", "Proxy", "Store", "environment", "send", "until"]
+__all__ = ["HOST", "PATIENCE_SECONDS", "Port", "Proxy", "Store", "environment", "in_background", "send", "throughout", "until"]

@@ -33,7 +33,7 @@ class Handler(BaseHTTPRequestHandler):
     server: "Site"
 
     def do_GET(self) -> None:
-        self.respond(PAGE.read_bytes())
+        self.respond(b"<!doctype html><title>Empty</title>" if self.path == "/empty" else PAGE.read_bytes())
 
     def do_POST(self) -> None:
         self.server.reports.put(Event(**json.loads(self.rfile.read(int(self.headers["Content-Length"])))))
