@@ -28,6 +28,7 @@ export class AuditLog {
   /** @param {{key?: Bytes, prefix?: Bytes, keyspace?: string}} query @param {AbortSignal} signal */
   constructor(query, signal) {
     this.key = query.key;
+    this.command = `annulus access audit PREFIX${query.keyspace ? ` --keyspace ${query.keyspace}` : ''}`;
     /** @type {Poll<Audit>} */
     this.poll = new Poll(signal, INTERVAL_MS, () => json('v1/audit', { query, signal }));
   }
@@ -46,7 +47,7 @@ export class AuditLog {
       );
       const none = audit.audited
         ? 'The audit log has no changes here.'
-        : 'Changes here are not recorded. An administrator starts that with `annulus access audit PREFIX`.';
+        : `Changes here are not recorded. An administrator starts that with \`${this.command}\`.`;
       const since = audit.kept_since && h('p.note', 'The members no longer have all changes before ', timeView(audit.kept_since), '.');
       return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none)), since];
     });

@@ -75,7 +75,7 @@ export class Editor {
     return h(
       'dialog',
       properties,
-      h('header', h('h2', { id: 'editor-title' }, title), name(this.#write.key, Infinity)),
+      h('header', h('h2', { id: 'editor-title' }, title), h('div.subject', name(this.#write.key, Infinity))),
       h('div', { role: 'alert' }, message),
       this.#step === 'edit' ? this.#form() : this.#step === 'conflict' ? this.#conflict(current) : this.#confirmation(),
     );

@@ -19,7 +19,7 @@ import { UsageCards } from './usage.js';
 /** @import { Change, Source } from './source.js' */
 /** @import { Store } from './store.js' */
 
-const USAGE_INTERVAL_MS = 15_000;
+const USAGE_INTERVAL_MS = 30_000;
 
 /** @param {AbortSignal} signal @param {Store} store */
 export function keysPage(signal, store) {

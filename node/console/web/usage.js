@@ -16,7 +16,7 @@ const SIGNS = { exact: '', estimate: '≈ ', at_least: '≥ ' };
 
 /** @param {Amount} amount */
 export function keysText({ keys, accuracy }) {
-  return SIGNS[accuracy] + count(keys);
+  return SIGNS[accuracy] + count(accuracy === 'estimate' ? Number(keys.toPrecision(3)) : keys);
 }
 
 /** @param {Amount} amount */
@@ -66,6 +66,7 @@ export class UsageCards {
     if (rest) rows.push({ ...rest, id: 'rest', label: h('span.muted', 'All others') });
     if (total.keys === 0) return empty('No keys use space here.');
     const share = (/** @type {Amount} */ amount) => Math.min((amount.bytes ?? amount.keys) / (total.bytes ?? total.keys) || 0, 1);
+    rows.sort((a, b) => share(b) - share(a));
     const list = this.#entries.view(rows, (page) =>
       table('Usage', page, ({ id }) => ({ key: id }), [
         { title: 'Prefix', cell: ({ label }) => label },
