@@ -1,7 +1,8 @@
-//! The steps of `docs/backups-kubernetes.md`, a backup to a volume, the deletion of backups, and the loss of the archiver's node.
+//! The steps of `docs/backups-kubernetes.md`, a backup to a volume, reads and deletions of backups, and the loss of the archiver's node.
 
 use std::time::{Duration, Instant};
 
+use annulus_harness::annulus;
 use annulus_test_s3::{ACCESS_KEY, BUCKET, SECRET_KEY};
 use serde_json::{Value, json};
 
@@ -101,6 +102,54 @@ async fn archiving_continues_when_its_node_stays_dead() {
     scenario.end().await;
 }
 
+#[tokio::test]
+async fn the_plugin_reads_keys_of_a_deleted_store() {
+    let Some(scenario) = Scenario::begin("reads").await else { return };
+    let store = scenario.cluster("demo");
+    start_s3(&scenario).await;
+    store.create(1, &json!({})).await;
+    store.until_settled(1, WAIT_LIMIT).await;
+    // The kubelet would have cut a log of this size.
+    let (large, names) = ("v".repeat(1_000_000), Vec::from_iter((10..22).map(|number| format!("large/{number}"))));
+    for name in &names {
+        store.put(name, &large).await;
+    }
+    store.put("order/%FF", "tea\0\r\n").await;
+    create_claim(&scenario).await;
+    back_up_to_the_claim(&scenario, "first").await;
+    apply_example(&scenario, "backup-schedule.yaml").await;
+    until_archiving(&scenario).await;
+    let before =
+        until_resource(&scenario, "storagebackupschedules/nightly", |it| !list(it, "/status/periods").is_empty());
+    let time = text(&before.await, "/status/periods/0/to").to_owned();
+
+    let began = Instant::now();
+    let (code, value, errors) = read(&scenario, &["get", "order/%FF", "--time", &time]).await;
+    scenario.log_elapsed("a key was read from the bucket", began);
+    assert!(code == 0 && value == "tea\0\r\n" && errors.contains("as of "), "{value:?} {errors}");
+    let (code, _, errors) = read(&scenario, &["get", "absent"]).await;
+    assert!(code == 1 && errors.contains("not found"), "{errors}");
+
+    store.delete().await;
+    let (code, listed, errors) = read(&scenario, &["scan", "large/", "--values", "--backup", "first"]).await;
+    assert!(code == 0 && listed.lines().eq(names.iter().map(|name| format!("{name}\t{large}"))), "{errors}");
+    until("the pods of the reads are deleted", WAIT_LIMIT, async || {
+        let pods = scenario.get("pods?labelSelector=app.kubernetes.io%2Fmanaged-by%3Dkubectl-annulus").await?;
+        ensure(list(&pods, "/items").is_empty(), || pods.to_string())
+    })
+    .await;
+    scenario.end().await;
+}
+
+/// Runs a subcommand of `kubectl annulus backup`. Returns its exit code, stdout and stderr.
+async fn read(scenario: &Scenario, args: &[&str]) -> (i32, String, String) {
+    let mut command = tokio::process::Command::from(annulus());
+    command.args(["kube", "backup"]).args(args).args(["--timeout", "3m", "--namespace", &scenario.namespace]);
+    let output = command.output().await.expect("the command line runs");
+    let text = |bytes| String::from_utf8(bytes).expect("the output is text");
+    (output.status.code().expect("the command exits"), text(output.stdout), text(output.stderr))
+}
+
 /// Starts an S3 server, and creates the Secrets of the examples.
 pub(crate) async fn start_s3(scenario: &Scenario) {
     let mut server = pod("s3", &[], &json!({}));
@@ -198,23 +247,29 @@ async fn counter(store: &Cluster<'_>) -> i64 {
     number(&caller.until(200, &format!("GET /v1/kv/{COUNT}")).await.json(), "/n")
 }
 
-async fn back_up_to_a_volume(scenario: &Scenario) {
+async fn create_claim(scenario: &Scenario) {
     let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "64Mi"}}});
     let metadata = json!({"name": "disk"});
     scenario
         .create(&json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec}))
         .await;
+}
+
+async fn back_up_to_the_claim(scenario: &Scenario, name: &str) {
+    let spec = json!({"cluster": "demo", "destination": {"volume": {"claimName": "disk"}}});
+    let kind = "StorageBackup";
+    scenario
+        .create(&json!({"apiVersion": "annulus.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}))
+        .await;
+    let what = format!("storagebackups/{name}");
+    let backup = until_resource(scenario, &what, |it| !text(it, "/status/finishedAt").is_empty()).await;
+    assert!(text(&backup, "/status/phase") == "Completed" && number(&backup, "/status/keys") > 0, "{backup}");
+}
+
+async fn back_up_to_a_volume(scenario: &Scenario) {
+    create_claim(scenario).await;
     for name in ["kept", "deleted"] {
-        let spec = json!({"cluster": "demo", "destination": {"volume": {"claimName": "disk"}}});
-        let kind = "StorageBackup";
-        scenario
-            .create(
-                &json!({"apiVersion": "annulus.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}),
-            )
-            .await;
-        let what = format!("storagebackups/{name}");
-        let backup = until_resource(scenario, &what, |it| !text(it, "/status/finishedAt").is_empty()).await;
-        assert!(text(&backup, "/status/phase") == "Completed" && number(&backup, "/status/keys") > 0, "{backup}");
+        back_up_to_the_claim(scenario, name).await;
     }
     set_policy_delete(scenario, "deleted").await;
     delete_backup(scenario, "deleted").await;

@@ -8,6 +8,7 @@
 //!    └──▶ through the API server: /progress, /reset, /stop ─▶ pod load ───────┘
 //! ```
 //!
+//! - [`tutorial`]: the commands of `docs/tutorial.md`, and their output.
 //! - [`life`]: creation, scaling, a reverted scale-down, rollouts and a lost volume, all under load.
 //! - [`faults`]: nodes are killed, frozen, partitioned and removed.
 //! - [`refusals`]: invalid resources, and the API server's error messages.
@@ -16,7 +17,7 @@
 //! - [`recovery`]: two of three volumes are lost.
 //! - [`zones`]: members return to a zone that was unavailable.
 //! - [`deletion`]: volume retention.
-//! - [`backups`]: a schedule, a final backup, a restore with five members, and a backup to a volume.
+//! - [`backups`]: a schedule, a final backup, a restore with five members, a backup to a volume, and reads of backups.
 //! - [`sidecars`]: applications whose locks are released when their pods end.
 //! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
@@ -75,5 +76,6 @@ mod scenario;
 mod sidecars;
 mod teams;
 mod tls;
+mod tutorial;
 mod wait;
 mod zones;
