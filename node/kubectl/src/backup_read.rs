@@ -30,7 +30,7 @@ use crate::args::Backup;
 use crate::backup::{get, list, post, require, text};
 use crate::backup_args::{ReadCommand, ReadOptions};
 use crate::backup_pod::{self, CONTAINER, PROGRAM};
-use crate::connect::{Server, with_timeout};
+use crate::connect::{ApiError, Server, with_timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// After this time, the reason why the pod has not started is printed.
@@ -75,7 +75,9 @@ pub(crate) async fn run(server: &Server, outer: &Backup, command: &ReadCommand) 
         _ = interrupt.recv() => Err(Failure::Code(INTERRUPTED)),
         _ = terminate.recv() => Err(Failure::Code(INTERRUPTED)),
     };
-    if let Err(error) = with_timeout(pods.delete(&name, &DeleteParams::default())).await {
+    if let Err(error) = with_timeout(pods.delete(&name, &DeleteParams::default())).await
+        && !matches!(&error, ApiError::Failed(kube::Error::Api(status)) if status.code == 404)
+    {
         eprintln!(
             "annulus: warning: the pod {name} was not deleted: {error}; delete it with `kubectl delete pod {name}`"
         );
@@ -290,9 +292,9 @@ fn outcome(status: &Status) -> Result<(), Failure> {
     let code = causes.find(|cause| cause.reason.as_deref() == Some("ExitCode"));
     match code.and_then(|cause| cause.message.as_deref()?.parse::<u8>().ok()) {
         Some(code @ 1..=6) => Err(Failure::Code(code)),
-        Some(code) => Err(broken(&format!(
-            "the command in the pod has ended with code {code}, for example at the limit in `resources` of the destination"
-        ))),
+        Some(code) => {
+            Err(broken(&format!("the command in the pod has ended with code {code}, for example at its memory limit")))
+        }
         None => Err(broken(&escape_line(status.message.as_deref().unwrap_or_default().as_bytes()))),
     }
 }
