@@ -65,6 +65,21 @@ class Measurements:
                     filled, first = keys, first or rate
                     report(f"puts with {keys} keys: {rate:.0f}/s, {rate / first:.2f} x")
 
+    def usage(self) -> None:
+        """`annulus usage` for 10,000,000 keys of 256 bytes in 20 prefixes, and the first count of a quota."""
+        with new_store(self.program, self.program) as store:
+            keys = int(10_000_000 * self.total_bytes / (8 * GIB))
+            store.send_all(transactions(range(keys), lambda number: f"team-{number % 20}/{number:012}"))
+            store.rest()
+            for flags in [[]] * 5 + [["--exact"]]:
+                began, usage = time.monotonic(), store.run("usage", *flags)
+                error = max(abs(entry["keys"] * 20 / keys - 1) for entry in usage["entries"])
+                report(f"usage {flags}: {time.monotonic() - began:.2f} s, {usage['total']}, largest error {error:.1%}")
+            store.run("access", "quota", "", "--keys", str(2 * keys))
+            used = 'quota_used{prefix="",resource="keys"}'
+            seconds = until("the quota is counted", lambda: store.members[0].metric(used) == keys)
+            report(f"first count of a quota with {keys} keys: {seconds:.1f} s")
+
     def operate(self) -> None:
         """The whole data: loading, a restart, a lost volume, a fourth member, a rolling restart and a check."""
         with new_store(self.program, self.program) as store:
@@ -123,7 +138,7 @@ class Measurements:
         for build, program in self.builds.items():
             for partitions in (128, 4096):
                 with new_store(program, self.program, partitions) as store:
-                    store.send_all(transactions(range(100_000), partitions))
+                    store.send_all(transactions(range(100_000), partitions=partitions))
                     if program == self.program:
                         store.run("check")
                     store.rest()
@@ -157,7 +172,7 @@ def describe(output: Any) -> str:
     return f"{output['per_second']:.0f} puts/s, p99 {p99 / 1000:.1f} ms, {retried} retried"
 
 
-def transactions(numbers: range, partitions: int = 128) -> Iterator[Request]:
+def transactions(numbers: range, name: Callable[[int], str] = "bench/{:012}".format, partitions: int = 128) -> Iterator[Request]:
     """Puts the keys of the benchmark, many of one partition at a time."""
 
     def request(keys: list[str]) -> Request:
@@ -165,7 +180,7 @@ def transactions(numbers: range, partitions: int = 128) -> Iterator[Request]:
         return "POST", "/v1/txn", f'{{"then":[{puts}]}}'.encode()
 
     waiting: defaultdict[int, list[str]] = defaultdict(list)
-    for key in (f"bench/{number:012}" for number in numbers):
+    for key in map(name, numbers):
         partition = partition_of(key, partitions)
         waiting[partition].append(key)
         if len(waiting[partition]) == KEYS_PER_TRANSACTION:
