@@ -24,6 +24,7 @@ pub mod input;
 pub mod integrity;
 pub mod keyspaces;
 pub mod live;
+pub mod locks;
 pub mod membership;
 pub mod output;
 pub mod plan;

@@ -12,6 +12,7 @@ use clap::{Args, value_parser};
 use crate::cells;
 use crate::source::{GATHER_TIME, Report, Source, parameter};
 
+/// Arguments of `audit`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Only changes of audited prefixes are recorded; `annulus access audit PREFIX` adds one. `annulus backup get` \

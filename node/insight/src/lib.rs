@@ -14,7 +14,7 @@ mod usage;
 use annulus_command::exit::Failure;
 use clap::{Args, Subcommand};
 
-pub use source::{Source, unsupported};
+pub use source::{Source, parameter, unsupported};
 
 /// A command. `T` selects the store.
 #[derive(Debug, Subcommand)]
@@ -29,8 +29,8 @@ pub enum Command<T: Args> {
     Audit(Selected<audit::Arguments, T>),
 }
 
+/// The arguments of a command, and the options that select the store.
 #[derive(Debug, Args)]
-#[expect(missing_docs, reason = "clap would show a doc comment as the description of each command")]
 pub struct Selected<A: Args, T: Args> {
     #[command(flatten)]
     arguments: A,

@@ -10,6 +10,7 @@ use clap::{Args, value_parser};
 use crate::cells;
 use crate::source::{GATHER_TIME, Report, Source};
 
+/// Arguments of `slow`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Times are in milliseconds:

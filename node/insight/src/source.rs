@@ -32,7 +32,7 @@ pub fn unsupported() -> Failure {
 }
 
 /// Encodes the value of a query parameter.
-pub(crate) fn parameter(value: &[u8]) -> String {
+pub fn parameter(value: &[u8]) -> String {
     percent_encode(value, NON_ALPHANUMERIC).to_string()
 }
 

@@ -16,6 +16,7 @@ use crate::source::{GATHER_TIME, Report, Source};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// Arguments of `top`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The rates are the means of the last 5 to 10 seconds. On a terminal, the command refreshes until Ctrl-C. See \

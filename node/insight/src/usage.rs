@@ -17,6 +17,7 @@ use crate::source::{GATHER_TIME, Report, Source, parameter};
 /// The longest time that a member allows for a request.
 const EXACT_TIME: Duration = Duration::from_secs(60);
 
+/// Arguments of `usage`.
 #[derive(Debug, Args)]
 #[command(after_help = "Sizes are those of keys and values, without replication. See docs/incidents.md")]
 pub struct Arguments {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use annulus_command::keyspaces::Keyspaces;
+use annulus_command::locks::Locks;
 use annulus_command::output::Format;
 use annulus_command::recovery::Confirm;
 use annulus_command::troubleshooting::DOCUMENTATION;
@@ -77,6 +78,8 @@ pub(crate) enum KubeCommand {
     Pause(ClusterName),
     /// Let the operator manage a paused store again
     Resume(ClusterName),
+    /// List locks with their holders and waiters
+    Locks(Locks<ClusterOption>),
     /// Show the pods with a sidecar and their locks, and the pods whose sidecar is missing
     Sidecars(Sidecars),
     /// Recover from the remaining replicas after a majority of volumes is permanently lost

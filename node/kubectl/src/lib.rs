@@ -8,7 +8,7 @@
 //!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
 //!  check          ──▶ a member, which requests it from every partition
 //!  keyspaces      ──▶ a member
-//!  top, usage, slow, audit, console ──▶ a member
+//!  top, usage, slow, audit, locks, console ──▶ a member
 //!  recover        ──▶ a member, because the operator never decides to lose data
 //!  backup, restore ─▶ a new StorageBackup or StorageCluster
 //!  backup get, scan ▶ a temporary pod, which has the Secrets and the volume of the backups
@@ -71,6 +71,7 @@ pub async fn run(kube: Kube) -> Result<(), Failure> {
         KubeCommand::Status(status) => status::run(&server, &status).await,
         KubeCommand::Console(arguments) => console::run(&server, &arguments).await,
         KubeCommand::Insight(command) => insight::run(&server, &command).await,
+        KubeCommand::Locks(arguments) => insight::locks(&server, &arguments).await,
         KubeCommand::Check(arguments) => check::run(&server, &arguments).await,
         KubeCommand::Keyspaces(arguments) => keyspaces::run(&server, &arguments).await,
         KubeCommand::Plan(plan) => plan::run(&server, &plan).await,

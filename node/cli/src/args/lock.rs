@@ -6,7 +6,6 @@ use std::time::Duration;
 use annulus_command::connect::Connect;
 use annulus_command::exit::ExitCodes;
 use annulus_command::input;
-use annulus_command::output::Format;
 use clap::{Args, ValueHint};
 
 /// Arguments that `lock` and `elect` share.
@@ -99,25 +98,6 @@ pub(crate) struct Elect {
 const ELECTION: &str = "Waits until this candidate is elected, then runs the command. Candidates are elected in the order in which \
  they joined. If leadership is lost, the command is terminated and the candidate waits again. If the command \
  exits, on its own or after a forwarded signal, the candidate resigns and exits with the command's exit code.";
-
-#[derive(Debug, Args)]
-#[command(
-    after_help = "With --waiters, a client that has lost its connection is marked as disconnected. It keeps its place for 10 s, \
-                        so that it can reconnect."
-)]
-pub(crate) struct Locks {
-    /// Only locks with this prefix
-    #[arg(default_value = "", hide_default_value = true)]
-    pub(crate) prefix: OsString,
-    /// Also list the waiting clients
-    #[arg(long, short)]
-    pub(crate) waiters: bool,
-    #[command(flatten)]
-    pub(crate) connect: Connect,
-    /// Output format
-    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
-    pub(crate) output: Format,
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct Tied {

@@ -17,6 +17,7 @@ use annulus_command::check;
 use annulus_command::connect::Connect;
 use annulus_command::exit::ExitCodes;
 use annulus_command::keyspaces::Keyspaces;
+use annulus_command::locks::Locks;
 use annulus_command::output::Format;
 use annulus_command::troubleshooting::DOCUMENTATION;
 use annulus_dev::args::Dev;
@@ -33,7 +34,7 @@ pub(crate) use backup::{
 };
 pub(crate) use bulk::{Export, Import, Touch};
 pub(crate) use data::{Delete, Get, Put, Scan};
-pub(crate) use lock::{Elect, Lock, LockedCommand, Locks, Tied};
+pub(crate) use lock::{Elect, Lock, LockedCommand, Tied};
 pub(crate) use members::{Add, Change, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
 pub(crate) use node::Node;
 pub(crate) use txn::{Steps, Txn, Txns};
@@ -206,7 +207,7 @@ pub(crate) enum Command {
     /// Join a leader election, and run a command while elected
     Elect(Elect),
     /// List locks with their holders and waiters
-    Locks(Locks),
+    Locks(Locks<Connect>),
     /// Read and write several keys atomically
     Txn(Box<Txn>),
     /// List open transactions

@@ -156,6 +156,11 @@ fn get(path: http::uri::PathAndQuery) -> Message {
 }
 
 impl Page {
+    /// Reads a response to `GET /v1/locks` that has arrived in another way, such as port forwarding.
+    pub fn from_json(body: &[u8]) -> Result<Self> {
+        Self::read_with_id(body).map(|(page, _)| page).map_err(|reason| unexpected_read(&reason))
+    }
+
     fn read_with_id(body: &[u8]) -> std::result::Result<(Self, Option<String>), String> {
         let page: annulus_api::Page<Lock<'_>> =
             serde_json::from_slice(body).map_err(|error| format!("not a page of locks: {error}"))?;

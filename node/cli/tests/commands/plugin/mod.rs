@@ -6,6 +6,7 @@ mod damage;
 mod environment;
 mod fixture;
 mod keyspaces;
+mod reports;
 mod security;
 mod stale_status;
 mod waiting;
