@@ -22,6 +22,7 @@
 //! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
 //! - [`teams`]: two teams in two namespaces share a store, and neither reaches the data of the other.
+//! - [`incidents`]: the limits of a team; `kubectl annulus` finds its load, its keys and its locks, and serves the console.
 //! - [`keyspaces`]: two teams have a keyspace each, through a restore, an upgrade, a lost node and a new CA.
 //! - [`tls`]: a plain store switches to TLS and rotates its certificate and its CA, under load.
 //! - [`metrics`]: the operator and a sidecar serve their metrics over https.
@@ -60,6 +61,7 @@ mod crowd;
 mod deletion;
 mod faults;
 mod identities;
+mod incidents;
 mod injection;
 mod keyspaces;
 mod kubernetes;
