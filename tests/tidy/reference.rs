@@ -77,6 +77,7 @@ fn configuration_has_the_real_resource_fields() {
         let value = match property["type"].as_str() {
             Some("integer") => json!(1),
             Some("array") => json!(["1"]),
+            Some("boolean") => json!(true),
             _ => json!("1"),
         };
         let only_this: Settings = serde_json::from_value(json!({ name: value })).unwrap();

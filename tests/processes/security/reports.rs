@@ -82,6 +82,7 @@ async fn a_subject_at_its_limit_still_reads_and_deletes_and_others_are_not_limit
     alice.expect(200, "GET /v1/kv/apple/key", "").await;
     alice.expect(204, "DELETE /v1/kv/apple/key", "").await;
     for number in 0..20 {
+        alice.expect(200, "GET /v1/ring", "").await;
         bob.expect(201, &format!("PUT /v1/kv/berry/{number}"), "").await;
     }
 }

@@ -38,19 +38,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::Locks => one("/v1/locks?prefix=a", Value::Null),
         Route::Watch => vec![("keys", "/v1/watch?prefix=a", Value::Null), ("locks", "/v1/watch?locks=a", Value::Null)],
         Route::Renewals => one(path, json!({"locks": [{"name": "a", "token": 1, "ttl_ms": 1000}]})),
-        Route::NewTxn => {
-            let (put, get) = (json!([{"put": {"key": "a", "value": "1"}}]), json!([{"get": {"key": "a"}}]));
-            vec![
-                ("put", path, json!({"then": put})),
-                ("put, keep", path, json!({"then": [{"put": {"key": "a", "value": "1", "ttl": "keep"}}]})),
-                ("get", path, json!({"then": get})),
-                ("delete", path, json!({"then": [{"delete": {"key_base64": "YQ=="}}]})),
-                ("increment", path, json!({"then": [{"increment": {"key": "a"}}]})),
-                ("if key, put", path, json!({"if": [{"key": "a", "exists": true}], "then": put})),
-                ("if lock, put", path, json!({"if": [{"lock": "a", "token": 1}], "then": put})),
-                ("get, else put", path, json!({"if": [{"key": "a", "exists": true}], "then": get, "else": put})),
-            ]
-        }
+        Route::NewTxn => transactions(path),
         Route::Txn => one("/v1/txn/a", Value::Null),
         Route::Moments => one(path, json!({"keep_ms": 1})),
         Route::Moment => one("/v1/moments/0000000000000001", Value::Null),
@@ -96,6 +84,20 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         | Route::AdminRecoveryStep => one(path, Value::Null),
         Route::Kept | Route::Unknown => unreachable!("members do not serve these"),
     }
+}
+
+fn transactions(path: &'static str) -> Vec<(&'static str, &'static str, Value)> {
+    let (put, get) = (json!([{"put": {"key": "a", "value": "1"}}]), json!([{"get": {"key": "a"}}]));
+    vec![
+        ("put", path, json!({"then": put})),
+        ("put, keep", path, json!({"then": [{"put": {"key": "a", "value": "1", "ttl": "keep"}}]})),
+        ("get", path, json!({"then": get})),
+        ("delete", path, json!({"then": [{"delete": {"key_base64": "YQ=="}}]})),
+        ("increment", path, json!({"then": [{"increment": {"key": "a"}}]})),
+        ("if key, put", path, json!({"if": [{"key": "a", "exists": true}], "then": put})),
+        ("if lock, put", path, json!({"if": [{"lock": "a", "token": 1}], "then": put})),
+        ("get, else put", path, json!({"if": [{"key": "a", "exists": true}], "then": get, "else": put})),
+    ]
 }
 
 /// Labels, heads and bodies for an operation, also with `HEAD` and with fences.

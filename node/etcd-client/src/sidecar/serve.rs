@@ -61,6 +61,8 @@ impl Port {
         if let Some(fault) = exchange.fault() {
             return Err(status_of(&fault.into()));
         }
+        annulus_http::cross_site::check(parts, |_| false)
+            .map_err(|problem| Status::new(Code::PermissionDenied, problem.detail().to_owned()))?;
         if method == Method::Other || Method::of(path) != Some((method, format)) {
             return Err(unimplemented(path, format));
         }

@@ -26,6 +26,9 @@ use serde::{Deserialize, Serialize};
 const NEW_FILE: &str = "changes.jsonl";
 const OLD_FILE: &str = "changes.old.jsonl";
 const FILE_BYTES: u64 = 16 << 20;
+/// With less free space, the files are small. The audit of deletes must not take the space that these deletes need.
+const MIN_FREE_BYTES: u64 = 4 * FILE_BYTES;
+const SMALL_FILE_BYTES: u64 = 256 << 10;
 const QUEUE_LINES: usize = 32 * 1024;
 const QUEUE_BYTES: usize = 4 << 20;
 /// Maximum size of the events in one result.
@@ -132,7 +135,9 @@ fn write_lines(data: &Path, lines: &Receiver<String>, queued_bytes: &AtomicUsize
     while let Ok(first) = lines.recv() {
         let batch: Vec<String> = std::iter::once(first).chain(lines.try_iter().take(QUEUE_LINES)).collect();
         let text = batch.concat();
-        let written = append(data, &text, FILE_BYTES);
+        let is_tight =
+            rustix::fs::statvfs(data).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES);
+        let written = append(data, &text, if is_tight { SMALL_FILE_BYTES } else { FILE_BYTES });
         queued_bytes.fetch_sub(text.len(), Ordering::Relaxed);
         if let Err(error) = &written {
             lost_lines.inc_by(batch.len() as u64);

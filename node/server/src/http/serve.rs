@@ -179,7 +179,8 @@ impl<R: Router + 'static> Edge<R> {
                 security.audit.rejected(Event { status: Some(403), ..event }, problem.detail());
             }
         };
-        visit.admit(Rc::clone(&caller), policy, route.is_v1() && self.port == Port::Client)?;
+        // Clients need the ring to start, and sidecars to stay ready.
+        visit.admit(Rc::clone(&caller), policy, route.is_v1() && route != Route::Ring && self.port == Port::Client)?;
         self.check_site(parts).and_then(|()| caller.check_route(right)).inspect_err(audit_forbidden)?;
         let is_read = method == Some("GET")
             || matches!(route, Route::AdminKeyspaceRecords | Route::AdminLoadedRecords | Route::AdminQuestions);

@@ -11,8 +11,8 @@ use std::thread::{self, Thread};
 use annulus_core::changes;
 use annulus_core::lane::Operation;
 use annulus_core::message::{Body, PeerMessage};
+use annulus_core::partition::keyspace;
 use annulus_core::partition::txn::{Action, Command, Part};
-use annulus_core::partition::{keyspace, usage};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::messages::LaneInput;
@@ -141,10 +141,7 @@ fn weight(input: &LaneInput) -> usize {
         LaneInput::Peer { messages, .. } => messages.iter().map(weight_of_message).sum(),
         LaneInput::Request {
             operation:
-                Operation::Scan { .. }
-                | Operation::ScanMany { .. }
-                | Operation::ListLocks { .. }
-                | Operation::Usage(usage::Request::Measure(_)),
+                Operation::Scan { .. } | Operation::ScanMany { .. } | Operation::ListLocks { .. } | Operation::Usage(_),
             ..
         } => SCAN,
         LaneInput::Request { operation: Operation::Watch(request), .. } => weight_of_watch(request),

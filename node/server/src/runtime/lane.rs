@@ -113,7 +113,6 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         inspections,
         waiting: Slab::new(),
         stopwatch: Stopwatch::default(),
-        // A request can have several steps.
         timed_from: setup.slow_request_threshold / 10,
         cancellable: HashMap::new(),
         written: 0,

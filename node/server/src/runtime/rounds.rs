@@ -56,7 +56,8 @@ pub(super) struct Rounds {
     /// Destinations of the pending requests, indexed by request id.
     pub(super) waiting: Slab<ReplyTo>,
     pub(super) stopwatch: Stopwatch,
-    /// A reply that has taken this time in the lane reports its phases.
+    /// A reply that has taken this time in the lane reports its phases. It is only a part of the threshold, because a
+    /// request can have several steps.
     pub(super) timed_from: Duration,
     /// Pending lock waits, which their clients can cancel.
     pub(super) cancellable: HashMap<ReplyTo, RequestId>,

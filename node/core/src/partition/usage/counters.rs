@@ -10,7 +10,7 @@ use crate::partition::usage::request::{Amount, Counts};
 
 /// The counters of one partition.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct Counters {
+pub(crate) struct Counters {
     /// Sorted by prefix.
     pub(super) all: Vec<Counter>,
 }
@@ -45,7 +45,7 @@ impl Counters {
     }
 
     /// Counts a change of a key.
-    pub(in crate::partition) fn replace(&mut self, key: &[u8], old: Amount, new: Amount) {
+    pub(crate) fn replace(&mut self, key: &[u8], old: Amount, new: Amount) {
         let mut next = self.longest_prefix_of(key);
         while let Some(counter) = next.map(|at| &mut self.all[at]) {
             if counter.uncounted.as_ref().is_none_or(|uncounted| key < &uncounted[..]) {
