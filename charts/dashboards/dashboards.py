@@ -10,8 +10,8 @@ FOLDER = Path(__file__).resolve().parents[1] / "annulus-operator" / "dashboards"
 
 STORE = 'namespace="$namespace", cluster="$cluster"'
 OPERATOR = 'job="$job"'
-# Probes, scrapes and the operator are not clients.
-CLIENTS = f'{STORE}, route!~"health|ready|metrics|ring|admin_.*"'
+# Probes, scrapes, the operator and the console's reports are not clients.
+CLIENTS = f'{STORE}, route!~"health|ready|metrics|ring|overview|top|usage|slow|audit|console.*|admin_.*"'
 # Requests for locks and watches wait on purpose, so their duration is not a latency.
 IMMEDIATE = f'{STORE}, route=~"key|list|touch|new_txn|lock_renew|renewals|etcd_(range|put|delete_range|txn)"'
 FIRING = 'alertname=~"Annulus.+", alertstate="firing"'
@@ -160,7 +160,7 @@ def store_requests(board: Dashboard) -> None:
         chart(
             "Errors by type",
             "docs/troubleshooting.md explains each type. Missing keys and failed conditions are normal for many applications.",
-            {"{{type}} {{cause}}": f"{rate('annulus_http_problems_total', STORE, 'type, cause')} > 0"},
+            {"{{type}}": f"{rate('annulus_http_problems_total', STORE, 'type')} > 0"},
             "reqps",
             empty="No errors",
         ),

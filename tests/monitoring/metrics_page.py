@@ -36,7 +36,6 @@ NOTES = {
     "annulus_keyspace_bytes": "Only the leader of a keyspace reports its metrics.",
     "annulus_last_check_timestamp_seconds": "Absent until all of the member's partitions have had one.",
     "annulus_link_up": "`member` is the id of the other member, as in its `annulus_member`.",
-    "annulus_quota_used": "Every member reports the same value.",
     "annulus_replica_damage_timestamp_seconds": "`partition` is a number or `map`.",
     "annulus_volume_quarantine_timestamp_seconds": "Absent without a [quarantine folder](damage.md#repair-of-a-volume).",
     "annulus_watch_resets_total": "See [resets](watches.md#resets). `compacted` counts cancelled watches of keyspaces.",

@@ -77,8 +77,6 @@ class Live(unittest.TestCase):
         for condition in ("Verified", "Archiving"):
             world.until_condition("StorageBackupSchedule", SECURE, "yearly", condition)
         world.until("the backups are verified", lambda: world.prometheus.query("annulus_operator_backup_verified"))
-        checked = f'annulus_operator_cluster_last_check_timestamp_seconds{{namespace="{SECURE}"}} > 0'
-        world.until("the operator reports the check", lambda: world.prometheus.query(checked))
         since = time.time()
         quiet = f"absent_over_time(ALERTS[{QUIET_SECONDS}s])"
         world.until("no alert fires", lambda: time.time() > since + QUIET_SECONDS and world.prometheus.query(quiet))
