@@ -31,8 +31,8 @@ pub fn check(parts: &Parts, is_trusted: impl FnOnce(&str) -> bool) -> Result<(),
     if is_allowed {
         return Ok(());
     }
-    let detail = "a browser has sent this request for a page that this server does not know as its own; open the page over https, \
-                  at localhost or at an IP address, or add its origin to the member's `allowed_origins`; nothing was changed";
+    let detail = "a browser has sent this request for a page of another site, or for a page with plain http whose name this server \
+                  does not know; serve the page and the store at one origin; nothing was changed";
     Err(Problem::new(Kind::CrossSiteRequest, detail))
 }
 

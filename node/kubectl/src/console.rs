@@ -8,22 +8,25 @@
 //!
 //! # Invariants
 //!
-//! - Only a request with the secret gets that token. So other users of this machine, and other sites, gain no rights.
-//! - The secret is never in a command line. The browser is started with an address that redirects only once.
+//! - Only a request with the secret gets that token. Without the secret, only the files of the page and requests that a member will
+//!   authenticate are forwarded. So other users of this machine, and other sites, gain no rights.
+//! - Other users can read command lines. So the browser is started with a file that only its owner can read, and that redirects.
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::Ipv4Addr;
+use std::pin::pin;
 use std::process::Stdio;
 
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
+use annulus_crds::security::Clients;
 use bytes::Bytes;
 use constant_time_eq::constant_time_eq;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, LOCATION};
 use http::{Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
@@ -31,6 +34,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
+use tempfile::NamedTempFile;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -52,8 +56,8 @@ struct Proxy<'a> {
     members: Members<'a>,
     port: u16,
     secret: String,
-    /// The path that redirects to the page with the secret, until it is used.
-    entrance: Cell<Option<String>>,
+    /// Whether the store requires credentials.
+    is_authenticated: bool,
     /// Number of failed members, so that the next connection starts with another one.
     failures: Cell<usize>,
 }
@@ -67,49 +71,45 @@ pub(crate) async fn run(server: &Server, arguments: &Console) -> Result<(), Fail
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, arguments.port.unwrap_or(0))).await;
     let listener = listener
         .map_err(|error| Failure::system("the local port can't be opened; choose another with --port", &error))?;
-    let (port, [secret, entrance]) =
-        (listener.local_addr()?.port(), [(); 2].map(|()| format!("{:032x}", rand::random::<u128>())));
-    let (members, failures) = (Members::of(server, &cluster), Cell::new(0));
-    let proxy = Proxy {
-        server,
-        cluster: &cluster.name,
-        members,
-        port,
-        secret,
-        entrance: Cell::new(Some(format!("/{entrance}"))),
-        failures,
-    };
+    let (port, secret) = (listener.local_addr()?.port(), format!("{:032x}", rand::random::<u128>()));
+    let is_authenticated = cluster.security().is_some_and(|security| security.clients == Clients::Authenticated);
+    let (address, members) = (format!("http://127.0.0.1:{port}/ui/#token={secret}"), Members::of(server, &cluster));
+    let proxy =
+        Proxy { server, cluster: &cluster.name, members, port, secret, is_authenticated, failures: Cell::new(0) };
     proxy.connect().await.map_err(|error| match error {
         Error::Forbidden { .. } => Failure::Refused(error.to_string()),
         Error::Failed(reason) => Failure::Unavailable(format!("no member responds; {reason}")),
     })?;
-    writeln!(std::io::stdout(), "http://127.0.0.1:{port}/ui/#token={}", proxy.secret)?;
+    writeln!(io::stdout(), "{address}")?;
     eprintln!("The console of {} is at this address until you press Ctrl-C. Don't share the address.", cluster.name);
-    if !arguments.no_browser {
-        open_browser(&format!("http://127.0.0.1:{port}/{entrance}"));
+    // The file is deleted when this function returns.
+    let redirect = (!arguments.no_browser).then(|| open_browser(&address));
+    if let Some(Err(error)) = &redirect {
+        eprintln!("No browser could be started ({error}). Open the address yourself.");
     }
+    let mut interrupt = pin!(tokio::signal::ctrl_c());
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => connections.push(proxy.serve(accepted?.0)),
             Some(()) = connections.next() => {}
+            _ = &mut interrupt => return Ok(()),
         }
     }
 }
 
-fn open_browser(address: &str) {
+fn open_browser(address: &str) -> io::Result<NamedTempFile> {
+    let mut file = tempfile::Builder::new().prefix("annulus-console-").suffix(".html").tempfile()?;
+    writeln!(file, r#"<!doctype html><title>Annulus</title><meta http-equiv="refresh" content="0; url={address}">"#)?;
     let mut command = tokio::process::Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
-    if command
-        .arg(address)
+    command
+        .arg(file.path())
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .process_group(0)
-        .spawn()
-        .is_err()
-    {
-        eprintln!("No browser could be started. Open the address yourself.");
-    }
+        .spawn()?;
+    Ok(file)
 }
 
 impl Proxy<'_> {
@@ -127,19 +127,14 @@ impl Proxy<'_> {
         if !["127.0.0.1", "localhost"].iter().any(|name| host == format!("{name}:{}", self.port)) {
             return problem(StatusCode::FORBIDDEN, "use the address that `kubectl annulus console` has printed");
         }
-        let (entrance, path) = (self.entrance.take(), request.uri().path());
-        let location = match entrance {
-            Some(entrance) if constant_time_eq(entrance.as_bytes(), path.as_bytes()) => {
-                Some(format!("/ui/#token={}", self.secret))
-            }
-            unused => {
-                self.entrance.set(unused);
-                (path == "/").then(|| "/ui/".to_owned())
-            }
-        };
-        if let Some(location) = location {
-            let response = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, location);
-            return response.body(Either::Right(Full::default())).expect("the address has only letters and digits");
+        let path = request.uri().path();
+        if path == "/" {
+            let response = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, "/ui/");
+            return response.body(Either::Right(Full::default())).expect("the head is constant");
+        }
+        let is_page = path == "/ui" || path.starts_with("/ui/");
+        if !(is_page || self.is_authenticated || self.has_secret(request.headers().get(AUTHORIZATION))) {
+            return problem(StatusCode::UNAUTHORIZED, "open the address that `kubectl annulus console` has printed");
         }
         match self.forward(upstream, request).await {
             Ok(response) => response.map(Either::Left),
@@ -147,6 +142,11 @@ impl Proxy<'_> {
                 problem(StatusCode::BAD_GATEWAY, &format!("`kubectl annulus console` reaches no member: {error}"))
             }
         }
+    }
+
+    fn has_secret(&self, authorization: Option<&HeaderValue>) -> bool {
+        authorization
+            .is_some_and(|sent| constant_time_eq(sent.as_bytes(), format!("Bearer {}", self.secret).as_bytes()))
     }
 
     async fn forward(
@@ -164,8 +164,8 @@ impl Proxy<'_> {
             None => upstream.insert(self.connect().await?),
         };
         if let Some(sent) = request.headers_mut().remove(AUTHORIZATION).filter(|_| *has_tls) {
-            let has_secret = constant_time_eq(sent.as_bytes(), format!("Bearer {}", self.secret).as_bytes());
-            let authorization = if has_secret { self.members.credentials().await?.authorization } else { sent };
+            let authorization =
+                if self.has_secret(Some(&sent)) { self.members.credentials().await?.authorization } else { sent };
             request.headers_mut().insert(AUTHORIZATION, authorization);
         }
         // A browser that gives up on a frozen member drops this future.

@@ -32,7 +32,11 @@ async fn a_full_quota_rejects_only_growth_also_after_members_fail() {
     assert_eq!(member.expect(403, "PUT /v1/kv/a/1", "x".repeat(1000)).await.json()["limit"], 1024);
     let (put, delete) = (json!({"put": {"key": "a/new", "value": "1"}}), json!({"delete": {"key": "a/9"}}));
     member.expect(403, "POST /v1/txn", json!({"then": [delete], "else": [put]})).await;
-    member.expect(200, "POST /v1/txn", json!({"then": [delete, put, {"increment": {"key": "a/counter"}}]})).await;
+    let then = json!([delete, put, {"increment": {"key": "a/counter"}}]);
+    // Without the condition, many transactions could use the room of one deleted key.
+    member.expect(403, "POST /v1/txn", json!({"then": then})).await;
+    let version = member.expect(200, "GET /v1/kv/a/9", "").await.version();
+    member.expect(200, "POST /v1/txn", json!({"if": [{"key": "a/9", "version": version}], "then": then})).await;
     member.expect(204, "PUT /v1/kv/a/1", "54321").await;
     member.expect(200, "GET /v1/kv/a/1", "").await;
     member.expect(201, "PUT /v1/kv/b/1", "x".repeat(2000)).await;

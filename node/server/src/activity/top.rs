@@ -1,6 +1,6 @@
 //! Finds the busiest names with a fixed amount of memory.
 //!
-//! A table that is full forgets its less busy half. So a name with more than a 512th of the requests stays, and no count is too high.
+//! A table that is full forgets its less busy half. So a name with more than a 512th of its list's counts stays, and no count is too high.
 //! Each name has one candidate for its busiest client (the majority vote of Boyer and Moore, 1981).
 
 use std::collections::HashMap;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use annulus_api::activity::{SlowRequests, Top};
 use annulus_api::overview::Overview;
 use annulus_http::{Kind, Problem};
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 /// Age up to which the reports of the members are reused.
@@ -19,6 +19,8 @@ pub(super) struct InsightState {
     pub(super) slow: Cached<SlowRequests>,
     pub(super) overview: Cached<Overview>,
     pub(super) surveys: Turns,
+    /// Those of administrators, which no team can delay.
+    pub(super) admin_surveys: Turns,
     pub(super) audit_requests: Turns,
     /// Searches in this member's files.
     pub(super) searches: Turns,
@@ -30,13 +32,14 @@ pub(super) struct Cached<T>(Mutex<Option<(Instant, Arc<T>)>>);
 
 /// Lets few requests run at the same time.
 #[derive(Debug)]
-pub(super) struct Turns(Semaphore, usize);
+pub(super) struct Turns(Arc<Semaphore>, usize);
 
 impl Default for InsightState {
     fn default() -> Self {
         let (top, slow, overview) = Default::default();
-        let [surveys, audit_requests, searches] = [2, 2, 1].map(|count| Turns(Semaphore::new(count), count));
-        Self { top, slow, overview, surveys, audit_requests, searches }
+        let [surveys, admin_surveys, audit_requests, searches] =
+            [2, 2, 2, 1].map(|count| Turns(Arc::new(Semaphore::new(count)), count));
+        Self { top, slow, overview, surveys, admin_surveys, audit_requests, searches }
     }
 }
 
@@ -53,8 +56,9 @@ impl<T> Cached<T> {
 }
 
 impl Turns {
-    pub(super) async fn take(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Problem> {
-        let permit = timeout_at(deadline, self.0.acquire()).await.map_err(|_| {
+    /// Work on another thread must own the turn, because it continues when its client disconnects.
+    pub(super) async fn take(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Problem> {
+        let permit = timeout_at(deadline, Arc::clone(&self.0).acquire_owned()).await.map_err(|_| {
             let detail = format!("this member runs at most {} such requests at the same time; retry later", self.1);
             Problem::temporary(Kind::Overloaded, detail).with("limit", self.1)
         })?;

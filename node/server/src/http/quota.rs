@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use annulus_access::Quota;
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::txn::Action;
+use annulus_core::partition::txn::{Action, Check};
 use annulus_core::partition::usage::Amount;
 use annulus_core::partition::{Change, Consistency, Key, Write};
 use annulus_core::txn::Transaction;
@@ -36,7 +36,12 @@ struct Planned<'a> {
     effect: Effect,
     /// Zero until the key is read.
     old: Amount,
-    expires: Option<bool>,
+    /// Whether the key has an expiry time now. `None` until it is read.
+    had_expiry: Option<bool>,
+    /// The version without which the change does not happen.
+    required_version: Option<u64>,
+    /// Whether the key has that version. Only one transaction can then free its room, so other keys of this one may use it.
+    frees_room: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,7 +79,7 @@ pub(super) async fn admit_write<R: Router>(
 pub(super) async fn admit_transaction<R: Router>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
-    Transaction { then, otherwise, .. }: &Transaction,
+    Transaction { conditions, then, otherwise, .. }: &Transaction,
     deadline: Instant,
 ) -> Result<(), Problem> {
     let actions = then.iter().map(|action| (action, false)).chain(otherwise.iter().map(|action| (action, true)));
@@ -88,7 +93,11 @@ pub(super) async fn admit_transaction<R: Router>(
             Action::Delete { .. } => Effect::Delete,
             Action::Get { .. } => return None,
         };
-        Some(Planned::new(action.key(), is_otherwise, effect))
+        let required_version = conditions.iter().find_map(|condition| match condition.check {
+            Check::Version(version) if condition.key == *action.key() && !is_otherwise => Some(version),
+            _ => None,
+        });
+        Some(Planned { required_version, ..Planned::new(action.key(), is_otherwise, effect) })
     });
     let planned: Vec<_> = planned.collect();
     if planned.is_empty() { Ok(()) } else { Box::pin(admit(edge, visit, planned, deadline)).await }
@@ -124,17 +133,26 @@ async fn admit<R: Router>(
 
 impl<'a> Planned<'a> {
     fn new(key: &'a Key, is_otherwise: bool, effect: Effect) -> Self {
-        Self { key, is_otherwise, effect, old: Amount::default(), expires: None }
+        Self {
+            key,
+            is_otherwise,
+            effect,
+            old: Amount::default(),
+            had_expiry: None,
+            required_version: None,
+            frees_room: false,
+        }
     }
 
     async fn read<R: Router>(self, edge: &Edge<R>, deadline: Instant) -> Result<Self, Problem> {
         let group = edge.map()?.partition_of(self.key.bytes()).group();
         let get = Operation::Get { key: self.key.clone(), consistency: Consistency::Linearizable };
         match edge.router.submit(group, get, time_left(deadline)).await {
-            Reply::Get(None) => Ok(Self { expires: Some(false), ..self }),
+            Reply::Get(None) => Ok(Self { had_expiry: Some(false), ..self }),
             Reply::Get(Some(item)) => {
                 let old = Amount::of_key(self.key.bytes().len(), item.value.len(), item.ttl_ms.is_some());
-                Ok(Self { old, expires: Some(item.ttl_ms.is_some()), ..self })
+                let frees_room = self.required_version == Some(item.version);
+                Ok(Self { old, had_expiry: Some(item.ttl_ms.is_some()), frees_room, ..self })
             }
             reply => Err(failure::of_key(&reply)),
         }
@@ -144,7 +162,7 @@ impl<'a> Planned<'a> {
         let key_bytes = self.key.bytes().len();
         match self.effect {
             Effect::Put { value_bytes, expires } => {
-                Amount::of_key(key_bytes, value_bytes, expires.or(self.expires) != Some(false))
+                Amount::of_key(key_bytes, value_bytes, expires.or(self.had_expiry) != Some(false))
             }
             // A counter must not stop at a full quota. It can grow by only a few digits.
             Effect::Increment if self.old.keys > 0 => self.old,
@@ -164,7 +182,7 @@ fn growths<'a>(quotas: &'a [Quota], planned: &[Planned<'_>]) -> Vec<(&'a Quota, 
                 sums.len() - 1
             });
             let (new, old) = &mut sums[at].1[usize::from(change.is_otherwise)];
-            *new += change.new_amount();
+            *new += if change.frees_room { change.new_amount() } else { change.new_amount().at_least(change.old) };
             *old += change.old;
         }
     }

@@ -29,6 +29,8 @@ use crate::security::InEffect;
 
 /// Number of levels of a key that count as prefixes.
 const PREFIX_LEVELS: usize = 3;
+/// Maximum number of names that one request counts. A transaction of the etcd API can have thousands of keys.
+const MAX_NAMES: usize = 256;
 const MAX_AGENT_BYTES: usize = 64;
 
 /// The route or the call of a request.
@@ -206,7 +208,8 @@ impl<'a> Visit<'a> {
 
     /// Counts a name in one list. A request counts once for each name.
     pub(super) fn count(&self, list: List, name: &[u8], access: Access, bytes: usize) {
-        if !self.is_sample() {
+        let is_full = self.names.borrow().len() >= if list == List::Conflicts { 2 * MAX_NAMES } else { MAX_NAMES };
+        if !self.is_sample() || is_full {
             return;
         }
         let (name, mut names) = (Name::new(self.keyspace(), name), self.names.borrow_mut());

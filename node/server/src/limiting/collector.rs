@@ -45,17 +45,24 @@ impl Collector {
     pub(crate) fn exchange(&mut self, now: Instant, member: MemberId, demand: Demand, max_age: Duration) -> Sums {
         let Self { used, reports, total } = self;
         for (_, (_, old)) in reports.extract_if(.., |id, (at, _)| *id == member || *at + max_age < now) {
-            old.into_iter().for_each(|(subject, rate)| *total.entry(subject).or_default() -= rate);
+            add(total, &old, -1.0);
         }
         // Rounding leaves a rest.
-        total.retain(|_, rate| *rate > 1e-6);
+        total.retain(|_, [all, ..]| *all > 1e-6);
         let others = total.clone();
-        demand.iter().for_each(|(subject, rate)| *total.entry(subject.clone()).or_default() += rate);
+        add(total, &demand, 1.0);
         reports.insert(member, (now, demand));
         let Some((started, used)) = used else { return Sums { others, ..Sums::default() } };
         let age_ms = u64::try_from(now.saturating_duration_since(*started).as_millis()).unwrap_or(u64::MAX);
         let used = used.iter().map(|(prefix, amount)| (prefix.clone(), (amount.keys, amount.bytes))).collect();
         Sums { used, age_ms, others }
+    }
+}
+
+fn add(total: &mut Demand, demand: &Demand, sign: f64) {
+    for (subject, rates) in demand {
+        let sums = total.entry(subject.clone()).or_default();
+        sums.iter_mut().zip(rates).for_each(|(sum, rate)| *sum += sign * rate);
     }
 }
 
@@ -68,7 +75,9 @@ mod tests {
         let (start, mut collector) = (Instant::now(), Collector::default());
         let mut exchange = |seconds, member, rate| {
             let (now, member) = (start + Duration::from_secs(seconds), MemberId::new(member).unwrap());
-            collector.exchange(now, member, [("a".to_owned(), rate)].into(), Duration::from_secs(3)).others.remove("a")
+            let mut sums =
+                collector.exchange(now, member, [("a".to_owned(), [rate; 3])].into(), Duration::from_secs(3));
+            sums.others.remove("a").map(|[all, ..]| all)
         };
         let others =
             [exchange(0, 1, 10.0), exchange(0, 2, 5.0), exchange(1, 1, 20.0), exchange(2, 3, 1.0), exchange(6, 3, 1.0)];

@@ -1,7 +1,8 @@
 //! Limits the requests per second of a subject with token buckets.
 //!
 //! Members divide a limit in proportion to the requests that each receives. So a client gets its whole limit at one member too.
-//! Reads, and requests that free something, each have a small reserve. So they continue while a subject's writes use up its limit.
+//! Reads, and requests that free something, each have a small reserve. Each is divided by its own demand, so they
+//! continue at all members while a subject's writes use up its limit.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
@@ -11,8 +12,8 @@ const RESERVE: f64 = 0.1;
 /// The part of an equal share that a member has even if the others use the whole limit.
 const MIN_SHARE: f64 = 0.1;
 
-/// Requests per second by subject, including rejected ones.
-pub(crate) type Demand = BTreeMap<String, f64>;
+/// Requests per second by subject, including rejected ones: all requests, the reads, and those that free something.
+pub(crate) type Demand = BTreeMap<String, [f64; 3]>;
 
 /// The reserve that a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +39,9 @@ struct Subject {
     /// By class. That of writes is shared by all requests.
     tokens: [f64; 3],
     refilled: Instant,
-    requests: u32,
+    requests: [u32; 3],
     /// The demand at this member before `counted_since`.
-    demand: f64,
+    demand: [f64; 3],
 }
 
 impl Rates {
@@ -48,18 +49,21 @@ impl Rates {
     pub(crate) fn admit(&mut self, now: Instant, subject: &str, limit: u32, class: Class) -> bool {
         self.counted_since.get_or_insert(now);
         if !self.subjects.contains_key(subject) {
-            let unused = Subject { tokens: [f64::MAX; 3], refilled: now, requests: 0, demand: 0.0 };
+            let unused = Subject { tokens: [f64::MAX; 3], refilled: now, requests: [0; 3], demand: [0.0; 3] };
             self.subjects.insert(subject.to_owned(), unused);
         }
         let own = self.subjects.get_mut(subject).expect("it was just inserted");
-        let (limit, others) = (f64::from(limit), self.others.get(subject).copied().unwrap_or_default());
-        let in_proportion = limit * own.demand / (own.demand + others).max(1.0);
-        let rate = (limit - others).max(in_proportion).max(limit * MIN_SHARE / f64::from(self.members.max(1)));
+        let others = self.others.get(subject).copied().unwrap_or_default();
         let seconds = now.saturating_duration_since(own.refilled).as_secs_f64();
-        for (tokens, rate) in own.tokens.iter_mut().zip([rate, rate * RESERVE, rate * RESERVE]) {
-            *tokens = (*tokens + rate * seconds).min(rate.max(1.0));
+        own.refilled = own.refilled.max(now);
+        for (bucket, part) in [1.0, RESERVE, RESERVE].into_iter().enumerate() {
+            let (limit, demand, others) = (f64::from(limit) * part, own.demand[bucket], others[bucket]);
+            let in_proportion = limit * demand / (demand + others).max(1.0);
+            let rate = (limit - others).max(in_proportion).max(limit * MIN_SHARE / f64::from(self.members.max(1)));
+            own.tokens[bucket] = (own.tokens[bucket] + rate * seconds).min(rate.max(1.0));
+            let is_counted = bucket == Class::Write as usize || bucket == class as usize;
+            own.requests[bucket] = own.requests[bucket].saturating_add(is_counted.into());
         }
-        (own.refilled, own.requests) = (own.refilled.max(now), own.requests.saturating_add(1));
         let bucket = [Class::Write, class].into_iter().find(|bucket| own.tokens[*bucket as usize] >= 1.0);
         bucket.inspect(|bucket| own.tokens[*bucket as usize] -= 1.0).is_some()
     }
@@ -69,8 +73,8 @@ impl Rates {
         let since = self.counted_since.replace(now).unwrap_or(now);
         let seconds = now.saturating_duration_since(since).as_secs_f64().max(0.1);
         self.subjects.retain(|_, own| {
-            own.demand = f64::from(std::mem::take(&mut own.requests)) / seconds;
-            own.demand > 0.0
+            own.demand = std::mem::take(&mut own.requests).map(|requests| f64::from(requests) / seconds);
+            own.demand[Class::Write as usize] > 0.0
         });
         self.subjects.iter().map(|(subject, own)| (subject.clone(), own.demand)).collect()
     }
@@ -99,7 +103,9 @@ mod tests {
             if ms % 1000 == 0 {
                 let demands = members.each_mut().map(|rates| rates.take_demand(now).remove("a").unwrap_or_default());
                 for (rates, own) in members.iter_mut().zip(demands) {
-                    rates.set_others([("a".to_owned(), demands.iter().sum::<f64>() - own)].into(), 3);
+                    let others =
+                        [0, 1, 2].map(|class| demands.iter().map(|demand| demand[class]).sum::<f64>() - own[class]);
+                    rates.set_others([("a".to_owned(), others)].into(), 3);
                 }
             }
         }
@@ -126,5 +132,8 @@ mod tests {
             [100, 5, 8]
         );
         assert_eq!(admitted_per_second([(0, 1000, Class::Read), (0, 8, Class::Free)]), [110, 8]);
+        let at_other_members =
+            admitted_per_second([(0, 1000, Class::Write), (1, 10, Class::Free), (2, 10, Class::Read)]);
+        assert_eq!(at_other_members[1..], [10, 10]);
     }
 }

@@ -20,9 +20,12 @@ use super::question::Question;
 use super::usage::submit;
 use crate::http::edge::Edge;
 use crate::limiting::collector::Sums;
+use crate::limiting::rates::Demand;
 use crate::router::Router;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Number of failed exchanges after which the demand at the other members is outdated.
+const MAX_FAILURES: u32 = 3;
 /// In large stores the intervals grow, so that the collector needs only a small part of a core.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(10);
 const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(250);
@@ -42,7 +45,7 @@ fn collector<'a, R: Router>(edge: &Edge<R>, map: &'a Map) -> Option<&'a Member> 
 }
 
 async fn exchange_forever<R: Router>(edge: &Edge<R>) {
-    let (limiter, mut interval) = (&edge.resources.limiter, INTERVAL);
+    let (limiter, mut interval, mut failures) = (&edge.resources.limiter, INTERVAL, 0_u32);
     loop {
         sleep(interval).await;
         let (policy, asked) = (edge.resources.security.in_effect(), Instant::now().into_std());
@@ -55,6 +58,7 @@ async fn exchange_forever<R: Router>(edge: &Edge<R>) {
         let question = Question::Limits { from: edge.member().get(), demand, max_age_ms };
         match ask(edge, collector, &question, QUICK).await {
             Ok(Sums { used, age_ms, others }) => {
+                failures = 0;
                 limiter.rates().set_others(others, map.members.len());
                 let Some(counted_at) = asked.checked_sub(Duration::from_millis(age_ms)) else { continue };
                 let mut ledger = limiter.ledger();
@@ -62,7 +66,13 @@ async fn exchange_forever<R: Router>(edge: &Edge<R>) {
                     .for_each(|(prefix, (keys, bytes))| ledger.set_used(prefix, Amount { keys, bytes }, counted_at));
             }
             Err(reason) => {
-                tracing::debug!(collector = collector.name, reason, "the use of the limits is not up to date")
+                failures = failures.saturating_add(1);
+                if failures == MAX_FAILURES {
+                    limiter.rates().set_others(Demand::new(), map.members.len());
+                    let message =
+                        "the admin port of the collector does not respond; this member applies the limits by itself";
+                    tracing::warn!(collector = collector.name, reason, "{message}");
+                }
             }
         }
     }

@@ -74,8 +74,8 @@ pub(super) async fn answer<R: Router>(edge: &Edge<R>, question: Question) -> Res
         Question::Slow { limit } => to_json(&resources.activity.slow.latest(limit)),
         Question::Report {} => to_json(&report(edge)),
         Question::Audit(search) => {
-            let _turn = edge.resources.insight.searches.take(now + SEARCH_WAIT).await?;
-            let found = spawn_blocking(move || resources.activity.changes.search(&search)).await;
+            let turn = edge.resources.insight.searches.take(now + SEARCH_WAIT).await?;
+            let found = spawn_blocking(move || (resources.activity.changes.search(&search), turn).0).await;
             to_json(&found.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?)
         }
         Question::LastBackup(backup) => {

@@ -54,13 +54,14 @@ pub(super) async fn handle<R: Router>(
         parts => check_parts(parts?)?,
     };
     edge.check_level(INSIGHT_LEVEL, "`usage`").await?;
-    let (map, _turn) = (edge.map()?, edge.resources.insight.surveys.take(deadline).await?);
+    let turns = if view.sees_all { &edge.resources.insight.admin_surveys } else { &edge.resources.insight.surveys };
+    let (map, turn) = (edge.map()?, turns.take(deadline).await?);
     let keyspaces = if prefix.is_empty() { keyspaces(edge, &map, view, (limit, deadline)).await } else { Vec::new() };
     let survey = RefCell::new(Survey::new(&prefix, within, delimiter, map.partitions()));
     read_first_pages(edge, &map, &survey, deadline).await?;
     read_samples(edge, &map, &survey, (if is_exact { deadline } else { started + QUICK }, deadline)).await;
     let survey = survey.into_inner();
-    let report = tokio::task::spawn_blocking(move || survey.report(limit)).await;
+    let report = tokio::task::spawn_blocking(move || (survey.report(limit), turn).0).await;
     let Report { total, entries, rest } = report.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
     let entry = |(name, figure): (Option<Bytes>, _)| UsageEntry {
         name: Named::new(name.as_ref().unwrap_or(&prefix)),

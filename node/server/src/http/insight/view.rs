@@ -17,7 +17,7 @@ pub(super) struct View<'a> {
     pub(super) caller: &'a Caller,
     pub(super) policy: &'a InEffect,
     pub(super) own_keyspace: Option<keyspace::Name>,
-    sees_all: bool,
+    pub(super) sees_all: bool,
 }
 
 impl<'a> View<'a> {
