@@ -71,7 +71,8 @@ class Measurements:
             keys = int(10_000_000 * self.total_bytes / (8 * GIB))
             store.send_all(transactions(range(keys), lambda number: f"team-{number % 20}/{number:012}"))
             store.rest()
-            for flags in [[]] * 5 + [["--exact"]]:
+            for is_exact in [False] * 5 + [True]:
+                flags = ["--exact"] if is_exact else []
                 began, usage = time.monotonic(), store.run("usage", *flags)
                 error = max(abs(entry["keys"] * 20 / keys - 1) for entry in usage["entries"])
                 report(f"usage {flags}: {time.monotonic() - began:.2f} s, {usage['total']}, largest error {error:.1%}")

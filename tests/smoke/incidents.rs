@@ -50,5 +50,10 @@ async fn the_commands_find_a_busy_key_a_large_prefix_and_a_deletion() {
     })
     .await;
     shell.check(&large, 1, "the prefix `logs/` has a quota of 1024 bytes, and has 1008");
+    assert_eq!(
+        json_of("access quota 100%25/ --keys 1")[0]["prefix"],
+        "100%/",
+        "it takes the names that `usage` prints"
+    );
     assert!(json_of("slow")["requests"].is_array());
 }

@@ -19,7 +19,9 @@ use annulus_command::connect::Connect;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::keys;
+use annulus_command::problem::is_rate_limited;
 use annulus_files::{Mistake, json, other_encoding};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc::{Receiver, channel};
@@ -225,7 +227,15 @@ async fn write(
     condition: Condition,
 ) -> (u64, Result<bool, Failure>) {
     let options = PutOptions { ttl, condition, ..PutOptions::default() };
-    let result = match client.put_with(&key, value, &options).await.map_err(Failure::from) {
+    let value = Bytes::from(value);
+    // At a request limit, the writes take turns, and one of them can wait for longer than its timeout.
+    let written = loop {
+        match client.put_with(&key, value.clone(), &options).await {
+            Err(error) if is_rate_limited(&error) => {}
+            result => break result,
+        }
+    };
+    let result = match written.map_err(Failure::from) {
         Ok(_) => Ok(true),
         Err(Failure::Conflict(_)) if condition == Condition::Absent => Ok(false),
         Err(failure) => Err(failure),

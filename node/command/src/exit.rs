@@ -22,7 +22,7 @@ use annulus_api::problem::Kind;
 use annulus_client::{Error, Problem};
 use clap::Args;
 
-use crate::problem::kind_of;
+use crate::problem::{is_rate_limited, kind_of};
 use crate::troubleshooting;
 
 /// Replacements for exit code 1, so that a script can distinguish the causes.
@@ -165,6 +165,7 @@ impl From<Error> for Failure {
             Error::Unavailable { .. } if error.is_disk_full() => Self::Unavailable(format!(
                 "{error}\n  A disk is full. Delete keys, remove other files, or enlarge the volume. `annulus status` lists the disks."
             )),
+            Error::Unavailable { .. } if is_rate_limited(&error) => Self::Unavailable(error.to_string()),
             Error::Unavailable { overloaded: true, .. } => {
                 Self::Unavailable(format!("{error}\n  The store is overloaded. Try again later."))
             }

@@ -39,6 +39,7 @@ pub(crate) fn entry(error: &Error) -> Option<&str> {
             return problem.r#type.strip_prefix(TYPE_PREFIX);
         }
         Error::Unavailable { .. } if error.is_disk_full() => "disk-full",
+        Error::Unavailable { .. } if crate::problem::is_rate_limited(error) => "rate-limited",
         Error::Unavailable { overloaded: true, .. } => "overloaded",
         Error::Unavailable { .. } if error.is_tls_failure() || error.is_wrong_port() => CANNOT_CONNECT,
         Error::Unavailable { .. } if error.is_restoring() => "restoring",
@@ -72,6 +73,7 @@ mod tests {
             (refused("https://annulus.dev/problems/forbidden"), "forbidden"),
             (unavailable("HTTP status 507", true), "disk-full"),
             (unavailable("HTTP status 429", true), "overloaded"),
+            (unavailable("`a` has reached its limit of 5 requests per second", true), "rate-limited"),
             (unavailable("no connection (refused)", false), "cannot-connect"),
             (unavailable("not an Annulus client port", false), "cannot-connect"),
             (unavailable("TLS failed: expired", false), "cannot-connect"),

@@ -54,7 +54,9 @@ pub(crate) async fn run(source: &impl Source, arguments: &Arguments) -> Result<(
              on Kubernetes in spec.security.auditedPrefixes"
         );
     } else if rows.is_empty() && *output == Format::Text {
-        eprintln!("No change of this {kind} is recorded. An expiry or a restore has no record.");
+        eprintln!(
+            "No change of this {kind} is recorded. An expiry has no record, and neither has a change before the prefix was audited."
+        );
     }
     if let Some(time) = kept_since.as_ref().filter(|_| rows.len() < usize::from(*limit)) {
         eprintln!("annulus: changes before {} may no longer be kept", cells::time(time));

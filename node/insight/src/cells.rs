@@ -12,11 +12,20 @@ pub(crate) fn name(name: &Named) -> String {
 }
 
 pub(crate) fn key(bytes: &[u8]) -> String {
-    if bytes.is_empty() { "\"\"".to_owned() } else { output::name(bytes) }
+    if bytes.is_empty() { "\"\"".to_owned() } else { without_overrides(&output::name(bytes)) }
 }
 
 pub(crate) fn text(text: &str) -> String {
-    escape_line(text.as_bytes())
+    without_overrides(&escape_line(text.as_bytes()))
+}
+
+/// Escapes the characters that change the direction of the rest of a line.
+fn without_overrides(text: &str) -> String {
+    let escape = |character: char| match character {
+        '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => character.escape_unicode().to_string(),
+        _ => character.to_string(),
+    };
+    text.chars().map(escape).collect()
 }
 
 /// Adds the keyspace to a name, if it has one.

@@ -27,7 +27,7 @@ pub(crate) struct Report<T> {
 /// Returns the error for a member that does not know the route.
 pub fn unsupported() -> Failure {
     Failure::Refused(
-        "this command needs a member of a newer release; an older member or a sidecar has responded".to_owned(),
+        "a sidecar or an older member has responded; use the address of a member that runs a newer release".to_owned(),
     )
 }
 

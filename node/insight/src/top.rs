@@ -15,6 +15,8 @@ use crate::cells;
 use crate::source::{GATHER_TIME, Report, Source};
 
 const INTERVAL: Duration = Duration::from_secs(2);
+/// One long name must not push the clients of all rows off the screen.
+const NAME_WIDTH: usize = 80;
 
 /// Arguments of `top`.
 #[derive(Debug, Args)]
@@ -112,7 +114,9 @@ fn lines(top: &Top, only: Option<List>) -> Vec<String> {
 }
 
 fn row(row: &TopRow, list: List) -> Vec<String> {
-    let name = cells::name(&row.name) + if row.truncated { "…" } else { "" };
+    let whole = cells::name(&row.name);
+    let mut name: String = whole.chars().take(NAME_WIDTH).collect();
+    name.extend((row.truncated || name.len() < whole.len()).then_some('…'));
     let (writes, bytes) = match list {
         List::Conflicts => Default::default(),
         _ => (rate(row.writes_per_second), cells::bytes(row.bytes_per_second as u64)),
@@ -135,7 +139,7 @@ mod tests {
     fn the_lists_share_their_columns_and_names_stay_text() {
         let row = |name: &str, requests: f64| {
             json!({"name": name, "requests_per_second": requests, "writes_per_second": 0.5, "bytes_per_second": 2048,
-                   "client": {"subject": "alice", "address": "10.0.0.7", "agent": "a\u{1b}[2J"}})
+                   "client": {"subject": "alice", "address": "10.0.0.7", "agent": "a\u{1b}[2J\u{202e}"}})
         };
         let top = json!({"members": 3, "missing": ["node-2"], "seconds": 7, "requests_per_second": 12_345.6, "prefixes": [], "locks": [],
                          "keyspaces": [], "subjects": [], "keys": [row("hot\nkey", 12_000.0)], "conflicts": [row("c", 3.0)]});
@@ -144,10 +148,10 @@ mod tests {
             "1 of 3 members did not respond (node-2); their requests are not included",
             "",
             " requests/s  writes/s   bytes/s  key        busiest client",
-            "     12,000       0.5  2.00 KiB  hot%0Akey  alice at 10.0.0.7 (a%1B[2J)",
+            "     12,000       0.5  2.00 KiB  hot%0Akey  alice at 10.0.0.7 (a%1B[2J\\u{202e})",
             "",
             "conflicts/s                      key        busiest client",
-            "        3.0                      c          alice at 10.0.0.7 (a%1B[2J)",
+            "        3.0                      c          alice at 10.0.0.7 (a%1B[2J\\u{202e})",
         ];
         assert_eq!(lines(&from_value(top).unwrap(), None), expected);
     }

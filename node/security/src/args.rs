@@ -137,6 +137,7 @@ pub struct Check {
 )]
 pub struct SetQuota {
     /// Prefix of keys; "" means all. Without other arguments, lists the quotas that overlap it
+    #[arg(value_parser = prefix)]
     pub(crate) prefix: Option<String>,
     /// Maximum size of the keys and their values, without replication
     #[arg(long, value_parser = input::size, value_name = "SIZE", requires = "prefix")]
@@ -177,6 +178,7 @@ pub struct SetRate {
 )]
 pub struct SetAudit {
     /// Prefix of keys; "" means all
+    #[arg(value_parser = prefix)]
     pub(crate) prefix: Option<String>,
     /// The prefix is in this keyspace
     #[arg(long, value_name = "NAME", requires = "prefix")]
@@ -276,6 +278,12 @@ pub struct Settings {
 
 fn user(name: &str) -> Result<String, String> {
     check_user_name(name).map(|()| name.to_owned())
+}
+
+/// Reads a prefix in the form in which `top` and `usage` print it.
+fn prefix(text: &str) -> Result<String, String> {
+    String::from_utf8(input::name(text.as_ref()))
+        .map_err(|_| "a prefix in the policy must be UTF-8; use a shorter one".to_owned())
 }
 
 fn subject(name: &str) -> Result<Subject, String> {

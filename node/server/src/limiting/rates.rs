@@ -9,6 +9,8 @@ use std::time::Instant;
 
 /// The size of each reserve, as a part of the limit.
 const RESERVE: f64 = 0.1;
+/// The smallest reserve for renewals, so that a small limit does not cost a subject its locks.
+const MIN_FREE_RESERVE: f64 = 10.0;
 /// The part of an equal share that a member has even if the others use the whole limit.
 const MIN_SHARE: f64 = 0.1;
 
@@ -56,8 +58,9 @@ impl Rates {
         let others = self.others.get(subject).copied().unwrap_or_default();
         let seconds = now.saturating_duration_since(own.refilled).as_secs_f64();
         own.refilled = own.refilled.max(now);
-        for (bucket, part) in [1.0, RESERVE, RESERVE].into_iter().enumerate() {
-            let (limit, demand, others) = (f64::from(limit) * part, own.demand[bucket], others[bucket]);
+        let (limit, reserve) = (f64::from(limit), f64::from(limit) * RESERVE);
+        for (bucket, limit) in [limit, reserve, reserve.max(MIN_FREE_RESERVE)].into_iter().enumerate() {
+            let (demand, others) = (own.demand[bucket], others[bucket]);
             let in_proportion = limit * demand / (demand + others).max(1.0);
             let rate = (limit - others).max(in_proportion).max(limit * MIN_SHARE / f64::from(self.members.max(1)));
             own.tokens[bucket] = (own.tokens[bucket] + rate * seconds).min(rate.max(1.0));

@@ -34,10 +34,8 @@ impl Collector for InsightMetrics {
         for quota in resources.security.in_effect().limits.quotas() {
             let (keys, bytes) =
                 resources.limiter.ledger().used(&quota.keys).map(|used| (used.keys, used.bytes)).unzip();
-            // The encoder writes the value of a label as it is.
-            let prefix = quota.keys.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
             for (resource, max, used) in [(Limit::Bytes, quota.max_bytes, bytes), (Limit::Keys, quota.max_keys, keys)] {
-                let labels = [("prefix", prefix.clone()), ("resource", resource.name().to_owned())];
+                let labels = [("prefix", quota.keys.clone()), ("resource", resource.name().to_owned())];
                 limits.extend(max.map(|max| (labels.clone(), max)));
                 uses.extend(used.map(|used| (labels, used)));
             }
