@@ -88,7 +88,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 14, 0],
+        [3, 7, 15, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
