@@ -27,6 +27,9 @@ class Page(ConsoleCase):
         self.tab.press("ArrowRight")
         self.tab.press("ArrowLeft")
         self.tab.see("Partition 7: led by node-1", "figcaption")
+        # Three keys within one frame
+        self.tab.evaluate("[1, 2, 3].map(() => document.activeElement.dispatchEvent(new KeyboardEvent('keydown', {key: 'ArrowRight'})))")
+        self.tab.see("Partition 2: led by node-1", "figcaption")
 
     def test_a_ring_with_1000_members_shows_its_problems_first(self) -> None:
         self.tab.mock({"/v1/ring": large_store.ring, "/v1/overview": large_store.overview})

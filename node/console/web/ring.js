@@ -54,7 +54,8 @@ export class RingPicture {
         const step = STEPS[event.key];
         if (step === undefined || event.altKey) return;
         event.preventDefault();
-        this.#partition = partition === undefined ? 0 : (partition + step + 16 * ring.partitions) % ring.partitions;
+        // Several keys can arrive before the next frame, so `partition` can be outdated.
+        this.#partition = this.#partition === undefined ? 0 : (this.#partition + step + 16 * ring.partitions) % ring.partitions;
       },
     };
     const head = h(
