@@ -56,8 +56,11 @@ class Tab:
         elif event == "Log.entryAdded" and data["entry"]["level"] in ("warning", "error"):
             # Chromium also logs each response of the API that is not a success.
             entry = data["entry"]
-            if entry["source"] != "network" or "/ui/" in entry.get("url", ""):
-                self.errors.append(f"{entry['text']} {entry.get('url', '')}")
+            url = entry.get("url", "")
+            # Chromium loads the tab's icon at a time of its choice, which can be after a test has killed the member.
+            is_late_icon = url.endswith("/ui/icon.svg") and "net::ERR_" in entry["text"]
+            if entry["source"] != "network" or ("/ui/" in url and not is_late_icon):
+                self.errors.append(f"{entry['text']} {url}")
         elif event == "Fetch.requestPaused":
             body = next(body for path, body in self._mocks.items() if path in data["request"]["url"])()
             response = {"requestId": data["requestId"], "responseCode": 200, "body": b64encode(json.dumps(body).encode()).decode()}
