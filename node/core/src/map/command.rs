@@ -23,7 +23,7 @@ use crate::map::change::Reason;
 use crate::map::model::{
     Assignment, Error, MAX_MAP_VOTERS, Map, Member, Move, check_members, check_texts, check_zones,
 };
-use crate::map::moves::{choose_interim_leaders, same, voter_to_replace};
+use crate::map::moves::{choose_interim_leaders, loses_zone, same, voter_to_replace};
 use crate::map::report::Reports;
 use crate::ring::solver;
 use crate::time::Instant;
@@ -356,6 +356,7 @@ fn redirect_moves(map: &mut Map) {
         if adds_target && moving.remove.is_some() {
             // Keep the voter that the move removes, unless another choice is better. There may be none left to remove.
             let mut surplus: Vec<MemberId> = voters.iter().copied().filter(is_surplus).collect();
+            surplus.retain(|id| !loses_zone(map, voters, target, moving.add, *id));
             surplus.sort_by_key(|id| Some(*id) != moving.remove);
             wanted.remove = match moving.add {
                 Some(add) => voter_to_replace(map, voters, &surplus, add),
@@ -380,7 +381,7 @@ fn redirect_moves(map: &mut Map) {
 #[cfg(test)]
 mod tests {
     use super::super::model::tests::{bootstrap, members};
-    use super::super::{MAX_PARTITIONS, Move};
+    use super::super::{MAX_PARTITIONS, Move, RESIZE_LEVEL};
     use super::*;
 
     fn new_map(count: u64) -> Map {
@@ -434,6 +435,26 @@ mod tests {
         members[0].client_address.insert(0, '0');
         let after = apply(&map, Command::Members(members)).unwrap();
         assert_eq!((&after.targets, &after.moves, &after.assignments), (&map.targets, &map.moves, &map.assignments));
+    }
+
+    #[test]
+    fn a_redirected_move_keeps_the_only_voter_of_a_zone() {
+        // Members 1 and 4 share a zone, and so do 3 and 6. Each move removes member 3.
+        let redirect = |voters: &[u64], target: &[u64], add: Option<u64>| {
+            let assignment =
+                |ids: &[u64]| Assignment { replicas: ids.iter().copied().map(id).collect(), leader: id(1) };
+            let mut map = Map { level: RESIZE_LEVEL, replication_factor: target.len(), ..new_map(6) };
+            let group = PartitionId(0).group();
+            map.assignments[0] = assignment(voters);
+            map.targets.insert(PartitionId(0), assignment(target));
+            map.moves.insert(group, Move { add: add.map(id), remove: Some(id(3)), cancelled: false, epoch: 1 });
+            redirect_moves(&mut map);
+            map.wanted(group).unwrap().voters.into_iter().map(MemberId::get).collect::<Vec<_>>()
+        };
+        assert_eq!(redirect(&[1, 3], &[1, 4, 6], Some(4)), [1, 3, 4], "the move only adds");
+        assert_eq!(redirect(&[1, 3, 4], &[1, 6], None), [1, 3], "the move removes another voter");
+        assert_eq!(redirect(&[1, 3], &[1, 6], None), [1, 3], "the move is cancelled");
+        assert_eq!(redirect(&[1, 3], &[1, 4], Some(4)), [1, 4], "the target has only one zone");
     }
 
     #[test]

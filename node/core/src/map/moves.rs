@@ -49,6 +49,19 @@ pub(super) fn voter_to_replace(map: &Map, voters: &[MemberId], going: &[MemberId
     Some(going[1..].iter().fold(first, |best, id| if spread(*id) > spread(best) { *id } else { best }))
 }
 
+/// Whether a move leaves a group in fewer zones than it has both now and at its target. An outage of one zone could
+/// then take a majority, or all copies.
+pub(super) fn loses_zone(
+    map: &Map,
+    voters: &[MemberId],
+    target: &[MemberId],
+    add: Option<MemberId>,
+    remove: MemberId,
+) -> bool {
+    let zones = |ids, add, remove| pair_spread(map, ids, add, remove).0;
+    zones(voters, add, Some(remove)) < zones(voters, None, None).min(zones(target, None, None))
+}
+
 /// Scores the zone spread of a group after a move. Higher is better. The score compares the number of zones, then the
 /// size of the fullest zone, then whether `add` and `remove` share a zone.
 pub(super) fn pair_spread(

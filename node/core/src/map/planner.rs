@@ -14,7 +14,7 @@ use crate::group::Configuration;
 use crate::map::change::Reason;
 use crate::map::gate::{Gate, GateKind};
 use crate::map::model::{Map, Member, Move};
-use crate::map::moves::{choose_interim_leaders, pair_spread, same, voter_to_replace};
+use crate::map::moves::{choose_interim_leaders, loses_zone, pair_spread, same, voter_to_replace};
 use crate::map::report::Reports;
 use crate::time::Instant;
 
@@ -203,7 +203,7 @@ pub(super) fn behind(reports: &Reports, now: Instant, group: GroupId) -> &[Membe
 
 /// Picks the next `(add, remove)` pair of a group, keeping it spread over as many zones as possible. On a tie, voters
 /// in `behind` are removed first, so that the rest keep a quorum. Unreachable members are added last, so that they do
-/// not delay other moves.
+/// not delay other moves. A growing group keeps the only voter of a zone for a later move, if that voter responds.
 pub(super) fn next_move(
     map: &Map,
     voters: &[MemberId],
@@ -214,7 +214,10 @@ pub(super) fn next_move(
     let mut going: Vec<MemberId> = voters.iter().copied().filter(|id| !target.contains(id)).collect();
     going.sort_by_key(|id| !behind.contains(id));
     let coming = target.iter().copied().filter(|id| !voters.contains(id));
-    let mut pairs = coming.map(|add| (Some(add), voter_to_replace(map, voters, &going, add)));
+    let mut pairs = coming.map(|add| {
+        let may_go = |id: &MemberId| behind.contains(id) || !loses_zone(map, voters, target, Some(add), *id);
+        (Some(add), voter_to_replace(map, voters, &going, add).filter(may_go))
+    });
     let first = pairs.next().or_else(|| going.first().map(|remove| (None, Some(*remove))))?;
     let rank = |(add, remove): (Option<MemberId>, Option<MemberId>)| {
         (add.is_none_or(&is_reachable), pair_spread(map, voters, add, remove))
@@ -394,6 +397,18 @@ mod tests {
         assert_eq!(step(&[1, 2], &[1, 6, 2]), Some((Some(6), None)));
         assert_eq!(step(&[1, 2], &[2, 1]), None);
     }
+
+    #[test]
+    fn a_growing_group_keeps_a_zone_whose_next_voter_is_unreachable() {
+        // Members 1 and 4 share a zone, and so do 3 and 6.
+        let map = bootstrap(members(6)).unwrap();
+        let target = [1, 4, 6].map(id);
+        let step = |voters: &[_], behind: &[_]| next_move(&map, voters, &target, behind, |member| member != id(6));
+        assert_eq!(step(&[1, 3].map(id), &[]), Some((Some(id(4)), None)));
+        assert_eq!(step(&[1, 3, 4].map(id), &[]), Some((Some(id(6)), Some(id(3)))));
+        assert_eq!(step(&[1, 3].map(id), &[id(3)]), Some((Some(id(4)), Some(id(3)))), "member 3 does not respond");
+    }
+
     /// Returns a map whose replication factor has just changed.
     fn resized(count: u64, from: usize, to: usize) -> Map {
         let map = Map::bootstrap(crate::id::ClusterId([1; 16]), 16, from, members(count)).unwrap();
