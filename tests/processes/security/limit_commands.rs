@@ -65,3 +65,28 @@ async fn limits_and_audited_prefixes_stay_until_they_are_removed() {
     assert_eq!(lists(), [json!([]), json!([]), json!([])]);
     assert_eq!(json_of(&shell, "access list"), json!({}));
 }
+
+#[tokio::test]
+async fn a_misspelt_subject_or_keyspace_gets_a_warning() {
+    let mut dev = Dev::new().await;
+    dev.set_members(1);
+    dev.start();
+    dev.until_ready().await;
+    let shell = dev.shell();
+    shell.write("shop.yaml", "spec: {subjects: [{user: alice}], allow: [{keyspace: shop, can: [read]}]}");
+    shell.run("access apply -f shop.yaml", 0);
+    shell.add_user("bob");
+    for (command, warns) in [
+        ("rate alice 5", false),
+        ("rate bob 5", false),
+        ("rate alcie 5", true),
+        ("rate alcie --remove", false),
+        ("audit a/ --keyspace shop", false),
+        ("audit a/ --keyspace default", false),
+        ("audit a/ --keyspace shpo", true),
+        ("audit a/ --keyspace shpo --remove", false),
+    ] {
+        let (_, stderr) = shell.run(&format!("access {command}"), 0);
+        assert_eq!(stderr.contains("check the name"), warns, "{command}: {stderr}");
+    }
+}

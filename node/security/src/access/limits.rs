@@ -66,6 +66,9 @@ pub(super) async fn rate(SetRate { subject, requests_per_second, remove, show }:
             (rule.subjects, rule.requests_per_second) = (vec![subject.clone()], *requests_per_second);
         };
         full = editor.change(|full| edit_rule(full, &name, change)).await?;
+        if !remove {
+            warn_of_unknown_subject(&full, &subject.to_string());
+        }
     }
     let mut rates = Vec::new();
     for (name, rule) in full.limits.iter().flatten() {
@@ -104,6 +107,9 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
             audit.keyspaces.retain(|_, prefixes| !prefixes.is_empty());
         };
         full = editor.change(change).await?;
+        if let Some(keyspace) = keyspace.filter(|_| !remove) {
+            warn_of_unknown_keyspace(&full, keyspace);
+        }
     }
     let AuditRules { keys, keyspaces, .. } = full.audit.unwrap_or_default();
     let lists = [(None, &keys)].into_iter().chain(keyspaces.iter().map(|(name, prefixes)| (Some(name), prefixes)));
@@ -113,6 +119,25 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
         (json!({"prefix": prefix, "keyspace": keyspace}), row)
     });
     print(show.output, &["audited prefix", "keyspace"], &[], rows)
+}
+
+/// A misspelt name limits no client. This is no error, because the subject can get its rights later.
+fn warn_of_unknown_subject(full: &FullPolicy, subject: &str) {
+    if rules::of_subject(full, subject).is_empty() && full.policy.tokens.iter().all(|token| token.user != subject) {
+        eprintln!(
+            "annulus: the limit is set, but {subject:?} has no rights and no token; check the name with `annulus top subjects`"
+        );
+    }
+}
+
+/// Only the keyspace `default` needs no rule.
+fn warn_of_unknown_keyspace(full: &FullPolicy, keyspace: &str) {
+    if keyspace != "default" && full.keyspace_rules.iter().flatten().all(|(_, rule)| rule.keyspace != keyspace) {
+        eprintln!(
+            "annulus: the prefix is audited, but no access rule names the keyspace {keyspace:?}; check the name with \
+             `annulus keyspaces list`"
+        );
+    }
 }
 
 fn prefixes<'a>(audit: &'a mut AuditRules, keyspace: Option<&str>) -> &'a mut Vec<String> {
