@@ -203,7 +203,7 @@ pub(super) fn behind(reports: &Reports, now: Instant, group: GroupId) -> &[Membe
 
 /// Picks the next `(add, remove)` pair of a group, keeping it spread over as many zones as possible. On a tie, voters
 /// in `behind` are removed first, so that the rest keep a quorum. Unreachable members are added last, so that they do
-/// not delay other moves. A growing group keeps the only voter of a zone for a later move, if that voter responds.
+/// not delay other moves. A growing group keeps the only voter of a zone for a later move.
 pub(super) fn next_move(
     map: &Map,
     voters: &[MemberId],
@@ -215,7 +215,7 @@ pub(super) fn next_move(
     going.sort_by_key(|id| !behind.contains(id));
     let coming = target.iter().copied().filter(|id| !voters.contains(id));
     let mut pairs = coming.map(|add| {
-        let may_go = |id: &MemberId| behind.contains(id) || !loses_zone(map, voters, target, Some(add), *id);
+        let may_go = |id: &MemberId| !loses_zone(map, voters, target, Some(add), *id);
         (Some(add), voter_to_replace(map, voters, &going, add).filter(may_go))
     });
     let first = pairs.next().or_else(|| going.first().map(|remove| (None, Some(*remove))))?;
@@ -406,7 +406,7 @@ mod tests {
         let step = |voters: &[_], behind: &[_]| next_move(&map, voters, &target, behind, |member| member != id(6));
         assert_eq!(step(&[1, 3].map(id), &[]), Some((Some(id(4)), None)));
         assert_eq!(step(&[1, 3, 4].map(id), &[]), Some((Some(id(6)), Some(id(3)))));
-        assert_eq!(step(&[1, 3].map(id), &[id(3)]), Some((Some(id(4)), Some(id(3)))), "member 3 does not respond");
+        assert_eq!(step(&[1, 3].map(id), &[id(3)]), Some((Some(id(4)), None)), "member 3 may only lag");
     }
 
     /// Returns a map whose replication factor has just changed.
