@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::scene::{WAIT_LIMIT, change_access, connect, store, until_reported};
+use crate::keyspaces::scene::shell;
 
 /// Waits until these members know this number of keys under the first quota.
 async fn until_counted(store: &Store, members: &[usize], keys: u64) {
@@ -82,4 +83,31 @@ async fn a_flood_at_all_members_stays_within_the_documented_bound() {
     let written: u64 = join_all((0..12).map(flood)).await.into_iter().sum();
     assert!((200..=3 * 200).contains(&written), "{written}");
     until_counted(&store, &[0, 1, 2], written).await;
+}
+
+#[tokio::test]
+async fn a_retry_returns_its_first_result_although_the_quota_is_full() {
+    let store = store(&[]).await;
+    let shell = shell(&store, 0);
+    let writes = |id: &str| {
+        [
+            format!("put a/1 x --idempotency-key {id}"),
+            format!("txn --id {id}-one --put a/2=x"),
+            format!("txn --id {id}-many --put a/3=x --put a/4=x --put a/5=x --put b=x"),
+        ]
+    };
+    let run = |id| writes(id).map(|write| shell.run(&format!("{write} -o json"), 0).0);
+    let first = run("first");
+    for key in ["a/1", "a/2", "a/3", "a/4", "a/5", "b"] {
+        shell.run(&format!("delete {key}"), 0);
+    }
+    change_access(&store, "quota a/ --keys 0").await;
+    assert_eq!(run("first")[0], first[0]);
+    for write in writes("second") {
+        shell.check(&write, 1, "has a quota of 0 keys");
+    }
+    assert_eq!(shell.run("scan", 0).0, "", "neither the retries nor the rejected writes have changed a key");
+    change_access(&store, "quota a/ --remove").await;
+    run("second");
+    assert_eq!(shell.run("scan", 0).0.lines().count(), 6, "a rejection is not remembered");
 }

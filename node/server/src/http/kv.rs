@@ -169,11 +169,13 @@ impl<R: Router> KeyWrite<'_, R> {
             Some(_) => Box::pin(fence::of_write(self.edge, claim, write.idempotency_key.is_some(), deadline)).await?,
             None => None,
         };
-        let write = Write { fence: fence.clone(), ..write };
+        let mut write = Write { fence: fence.clone(), ..write };
         let has_quota = quota::applies(self.visit, &write.key);
-        if has_quota {
-            Box::pin(quota::admit_write(self.edge, self.visit, &write, deadline)).await?;
-        }
+        let rejection = if has_quota {
+            Box::pin(quota::admit_write(self.edge, self.visit, &mut write, deadline)).await?
+        } else {
+            None
+        };
         let action = match write.change {
             Change::Put { .. } => AuditAction::Put,
             Change::Update { .. } => AuditAction::Update,
@@ -195,6 +197,9 @@ impl<R: Router> KeyWrite<'_, R> {
         };
         audited.replied(reply.as_ref().ok());
         let reply = reply?;
+        if let (Some(rejection), Reply::Write(Outcome::StaleFence { .. })) = (rejection, &reply) {
+            return Err(rejection.report(self.visit));
+        }
         if let (Some(key), Reply::Write(Outcome::ConditionFailed { .. })) = (sampled, &reply) {
             self.visit.count(List::Conflicts, key.bytes(), Access::Write, 0);
         }

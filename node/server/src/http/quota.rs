@@ -1,4 +1,9 @@
 //! Checks writes against the quotas of their prefixes. `limiting::ledger` decides, and this module reads the keys that it needs.
+//!
+//! # Why a write that does not fit can still reach its partition
+//!
+//! It may be the retry of a write that was applied, and must then return that outcome. So a write with an idempotency key, and a
+//! transaction with an id, get a fence that is not held. Partitions return an earlier outcome or reject that fence, and change no key.
 
 use std::time::Duration;
 
@@ -6,9 +11,11 @@ use annulus_access::Quota;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::txn::{Action, Check};
 use annulus_core::partition::usage::Amount;
-use annulus_core::partition::{Change, Consistency, Key, Write};
+use annulus_core::partition::{Change, Consistency, Fence, Key, Write};
 use annulus_core::txn::Transaction;
 use annulus_http::{Kind, Problem};
+use annulus_types::lock::Name;
+use bytes::Bytes;
 use futures_util::stream::iter;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep};
@@ -18,6 +25,7 @@ use super::edge::Edge;
 use super::failure;
 use super::visit::Visit;
 use crate::limiting::ledger::{Exceeded, quotas_of};
+use crate::limiting::rejections::Limit;
 use crate::router::Router;
 
 /// Maximum time for which a write waits for the next count, and the interval of its checks.
@@ -55,33 +63,48 @@ enum Effect {
     Delete,
 }
 
+/// The error for a write that does not fit, unless its partition has an earlier outcome.
+pub(super) struct Rejection {
+    limit: Limit,
+    problem: Problem,
+}
+
+impl Rejection {
+    /// Counts the rejection, and returns its problem.
+    pub(super) fn report(self, visit: &Visit<'_>) -> Problem {
+        visit.count_rejection(self.limit);
+        self.problem
+    }
+}
+
 /// Whether a quota applies to a key.
 pub(super) fn applies(visit: &Visit<'_>, key: &Key) -> bool {
     quotas_of(visit.policy().limits.quotas(), key.bytes()).next().is_some()
 }
 
-/// Admits the write of one key.
+/// Admits the write of one key. With a [`Rejection`], the write can only return an earlier outcome.
 pub(super) async fn admit_write<R: Router>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
-    write: &Write,
+    write: &mut Write,
     deadline: Instant,
-) -> Result<(), Problem> {
+) -> Result<Option<Rejection>, Problem> {
     let effect = match &write.change {
         Change::Put { value, ttl_ms } => Effect::Put { value_bytes: value.len(), expires: Some(ttl_ms.is_some()) },
         Change::Update { value } => Effect::Put { value_bytes: value.len(), expires: None },
-        Change::Touch { .. } | Change::Delete => return Ok(()),
+        Change::Touch { .. } | Change::Delete => return Ok(None),
     };
-    admit(edge, visit, vec![Planned::new(&write.key, false, effect)], deadline).await
+    let fence = write.idempotency_key.is_some().then_some(&mut write.fence);
+    admit(edge, visit, vec![Planned::new(&write.key, false, effect)], fence, deadline).await
 }
 
-/// Admits a transaction if each of its branches fits.
+/// Admits a transaction if each of its branches fits. With a [`Rejection`], it can only return an earlier outcome.
 pub(super) async fn admit_transaction<R: Router>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
-    Transaction { conditions, then, otherwise, .. }: &Transaction,
+    Transaction { name, conditions, then, otherwise, fence, .. }: &mut Transaction,
     deadline: Instant,
-) -> Result<(), Problem> {
+) -> Result<Option<Rejection>, Problem> {
     let actions = then.iter().map(|action| (action, false)).chain(otherwise.iter().map(|action| (action, true)));
     let planned = actions.filter(|(action, _)| applies(visit, action.key())).filter_map(|(action, is_otherwise)| {
         let effect = match action {
@@ -100,19 +123,22 @@ pub(super) async fn admit_transaction<R: Router>(
         Some(Planned { required_version, ..Planned::new(action.key(), is_otherwise, effect) })
     });
     let planned: Vec<_> = planned.collect();
-    if planned.is_empty() { Ok(()) } else { Box::pin(admit(edge, visit, planned, deadline)).await }
+    let fence = (!name.is_made_up()).then_some(fence);
+    if planned.is_empty() { Ok(None) } else { Box::pin(admit(edge, visit, planned, fence, deadline)).await }
 }
 
+/// Only a write that can be a retry passes `retry_fence`.
 async fn admit<R: Router>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
     planned: Vec<Planned<'_>>,
+    retry_fence: Option<&mut Option<Fence>>,
     deadline: Instant,
-) -> Result<(), Problem> {
+) -> Result<Option<Rejection>, Problem> {
     let (quotas, limiter) = (visit.policy().limits.quotas(), &edge.resources.limiter);
     let guessed = growths(quotas, &planned);
     if limiter.ledger().reserve(Instant::now().into_std(), &guessed, true).is_ok() {
-        return Ok(());
+        return Ok(None);
     }
     let reads = iter(planned).map(|planned| planned.read(edge, deadline));
     let growths = growths(quotas, &reads.buffered(CONCURRENCY).try_collect::<Vec<_>>().await?);
@@ -121,10 +147,13 @@ async fn admit<R: Router>(
     loop {
         let reserved = limiter.ledger().reserve(Instant::now().into_std(), &growths, false);
         match reserved {
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(None),
             Err(exceeded) if exceeded.is_certain || Instant::now() >= until => {
-                visit.count_rejection(exceeded.limit);
-                return Err(problem(visit, &exceeded));
+                let rejection = Rejection { limit: exceeded.limit, problem: problem(visit, &exceeded) };
+                let Some(fence) = retry_fence else { return Err(rejection.report(visit)) };
+                let lock = Name::new(Bytes::from_static(b"quota")).expect("a valid name");
+                *fence = Some(Fence { lock, token: 0, is_held: false });
+                return Ok(Some(rejection));
             }
             Err(_) => sleep(WAIT_INTERVAL).await,
         }
@@ -198,7 +227,11 @@ fn problem(visit: &Visit<'_>, Exceeded { quota, limit, max, used, is_certain }: 
     let owner = if prefix.is_empty() { "the whole store".to_owned() } else { format!("the prefix `{prefix}`") };
     // The use of a wider prefix includes keys that the caller may not read.
     let may_see = visit.caller().may(annulus_access::Can::Read, prefix.as_bytes());
-    let has = if may_see { format!(", and has {used}") } else { String::new() };
+    let has = if may_see {
+        format!(", and has {used}")
+    } else {
+        ", which includes keys that the subject may not read".to_owned()
+    };
     let problem = if *is_certain {
         let detail = format!(
             "the write does not fit: {owner} has a quota of {max} {unit}{has}; delete keys, or raise the quota; \

@@ -75,7 +75,6 @@ pub(super) async fn post<R: Router + 'static>(
     {
         return Ok(response);
     }
-    quota::admit_transaction(edge, visit, &transaction, deadline).await?;
     run(edge, visit, &map, (transaction, &indexes), deadline).await
 }
 
@@ -123,15 +122,19 @@ async fn run<R: Router + 'static>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
     map: &Map,
-    (transaction, indexes): (Transaction, &[usize]),
+    (mut transaction, indexes): (Transaction, &[usize]),
     deadline: Instant,
 ) -> Result<Response, Problem> {
+    let rejection = quota::admit_transaction(edge, visit, &mut transaction, deadline).await?;
     // The priority only orders conflicting transactions roughly by age, so a wrong clock does no harm.
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let priority = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
     let audited = txn_activity::audit(visit, &transaction);
     let outcome = edge.transactions.run(map, transaction.clone(), priority, time_left(deadline)).await;
     txn_activity::finish(visit, audited, &transaction, &outcome);
+    if let (Some(rejection), Answer::Failed(Failure::StaleFence { .. })) = (rejection, &outcome.answer) {
+        return Err(rejection.report(visit));
+    }
     match outcome.answer {
         Answer::Committed { then, results, failed } => {
             let failed = if then { Vec::new() } else { txn_view::failed_json(&transaction, indexes, failed) };
