@@ -58,15 +58,18 @@ pub async fn discard(parts: &Parts, body: &mut Incoming, problem: Problem) -> Pr
 
 /// Discards the rest of a body if it is short. Returns whether the connection can serve another request.
 pub async fn skip(parts: &Parts, body: &mut Incoming) -> bool {
-    if body.is_end_stream() || parts.version == Version::HTTP_2 {
+    // HTTP/2 can reset one stream, but curl 7 then loses the response. A body without a length can be an endless stream of gRPC.
+    let is_http2 = parts.version == Version::HTTP_2;
+    if body.is_end_stream() || (is_http2 && body.size_hint().exact().is_none()) {
         return true;
     }
     // Reading would ask the client for a body that it has not sent yet.
     if parts.headers.contains_key(EXPECT) || body.size_hint().lower() > DISCARDED_BYTES as u64 {
-        return false;
+        return is_http2;
     }
-    let rest = timeout(DISCARD_TIMEOUT, Limited::new(body, DISCARDED_BYTES).collect()).await;
-    matches!(rest, Ok(Ok(_)))
+    // No memory is reserved for this body, so each part is dropped at once.
+    let emptied = Limited::new(body, DISCARDED_BYTES).map_frame(|frame| frame.map_data(|_| Bytes::new()));
+    matches!(timeout(DISCARD_TIMEOUT, emptied.collect()).await, Ok(Ok(_))) || is_http2
 }
 
 /// The pace of a body.

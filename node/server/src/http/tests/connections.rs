@@ -138,6 +138,23 @@ fn http2_works_with_prior_knowledge() {
 }
 
 #[test]
+fn http2_waits_briefly_for_the_short_body_of_a_rejected_request() {
+    client_port(async |server| {
+        let stream = TcpStream::connect(server.address).await.unwrap();
+        let handshake = hyper::client::conn::http2::handshake(LocalExecutor, TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake.unwrap();
+        let connection = spawn_local(connection);
+        let frames = futures_util::stream::pending::<std::io::Result<hyper::body::Frame<Bytes>>>();
+        let request = http::Request::put("http://a/v1/kv/a?ttl=soon").header("content-length", 1);
+        let started = std::time::Instant::now();
+        let response = sender.send_request(request.body(http_body_util::StreamBody::new(frames)).unwrap()).await;
+        assert_eq!(response.unwrap().status().as_u16(), 422);
+        assert!(started.elapsed() >= Duration::from_millis(250));
+        connection.abort();
+    });
+}
+
+#[test]
 fn the_idle_timeout_does_not_cut_off_a_slow_reader() {
     let limits = Limits { idle_timeout: Duration::from_millis(100), ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
