@@ -89,4 +89,8 @@ async fn a_misspelt_subject_or_keyspace_gets_a_warning() {
         let (_, stderr) = shell.run(&format!("access {command}"), 0);
         assert_eq!(stderr.contains("check the name"), warns, "{command}: {stderr}");
     }
+    // `list` is no subcommand here.
+    shell.check("access quota list", 0, "`annulus access quota` lists all");
+    shell.check("access rate list", 0, "`annulus access rate` lists all");
+    shell.check("access audit list", 0, "is now audited");
 }

@@ -41,6 +41,9 @@ pub(super) async fn quota(SetQuota { prefix, bytes, keys, remove, show }: &SetQu
     let all = full.limits.iter().flatten().flat_map(|(name, rule)| rule.quotas.iter().map(move |quota| (name, quota)));
     let overlaps = |quota: &Quota| prefix.iter().all(|it| it.starts_with(&quota.keys) || quota.keys.starts_with(it));
     let mut quotas = Vec::from_iter(all.filter(|(_, quota)| overlaps(quota)));
+    if let Some(prefix) = prefix.as_ref().filter(|_| quotas.is_empty() && !remove) {
+        eprintln!("annulus: no quota overlaps the prefix {prefix:?}; `annulus access quota` lists all quotas");
+    }
     quotas.sort_by_key(|(_, quota)| &quota.keys);
     let rows = quotas.into_iter().map(|(name, Quota { keys, max_bytes, max_keys, .. })| {
         let [size, count] = [max_bytes.map(write_size), max_keys.map(|keys| keys.to_string())];
@@ -76,6 +79,9 @@ pub(super) async fn rate(SetRate { subject, requests_per_second, remove, show }:
         rates.extend(chosen.map(Subject::to_string).filter_map(|named| Some((named, rule.requests_per_second?, name))));
     }
     rates.sort();
+    if let Some(subject) = subject.as_ref().filter(|_| rates.is_empty() && !remove) {
+        eprintln!("annulus: the subject `{subject}` has no limit; `annulus access rate` lists all limits");
+    }
     if !rates.is_empty() && full.policy.clients == Clients::Open {
         eprintln!("annulus: the store is open, so clients without credentials have no limit on their requests");
     }
@@ -107,8 +113,9 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
             audit.keyspaces.retain(|_, prefixes| !prefixes.is_empty());
         };
         full = editor.change(change).await?;
-        if let Some(keyspace) = keyspace.filter(|_| !remove) {
-            warn_of_unknown_keyspace(&full, keyspace);
+        if !remove {
+            eprintln!("annulus: the prefix {prefix:?} is now audited; `--remove` undoes this");
+            keyspace.inspect(|keyspace| warn_of_unknown_keyspace(&full, keyspace));
         }
     }
     let AuditRules { keys, keyspaces, .. } = full.audit.unwrap_or_default();
@@ -134,8 +141,7 @@ fn warn_of_unknown_subject(full: &FullPolicy, subject: &str) {
 fn warn_of_unknown_keyspace(full: &FullPolicy, keyspace: &str) {
     if keyspace != "default" && full.keyspace_rules.iter().flatten().all(|(_, rule)| rule.keyspace != keyspace) {
         eprintln!(
-            "annulus: the prefix is audited, but no access rule names the keyspace {keyspace:?}; check the name with \
-             `annulus keyspaces list`"
+            "annulus: no access rule names the keyspace {keyspace:?}; check the name with `annulus keyspaces list`"
         );
     }
 }
