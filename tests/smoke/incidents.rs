@@ -38,6 +38,7 @@ async fn the_commands_find_a_busy_key_a_large_prefix_and_a_deletion() {
     .await;
     let (events, _) = shell.run("audit --prefix config/", 0);
     assert!(events.contains("127.0.0.1") && !events.contains("secret-value"), "{events}");
+    shell.check("audit config/", 0, "use `--prefix`");
 
     shell.run("access quota logs/ --bytes 1KiB", 0);
     let large = format!("put logs/b {}", "x".repeat(2000));

@@ -94,6 +94,9 @@ pub struct TopRow {
     /// The client that sends most of the requests. If no client sends more than half, it is one of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Client>,
+    /// Lower bound of the requests per second of `client`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_min_per_second: Option<f64>,
 }
 
 /// The latest slow requests of all members.
@@ -153,7 +156,7 @@ pub struct AuditLog {
     pub coverage: Coverage,
     /// Whether the policy now audits the key, or a part of the prefix.
     pub audited: bool,
-    /// Members may have dropped events before this time, in RFC 3339.
+    /// Events before this time may be missing, because members have dropped them or the result is too large. In RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_since: Option<String>,
     /// The newest first, by the clocks of the members.

@@ -48,7 +48,7 @@ export class AuditLog {
       const none = audit.audited
         ? 'The audit log has no changes here.'
         : `Changes here are not recorded. An administrator starts that with \`${this.command}\`.`;
-      const since = audit.kept_since && h('p.note', 'The members no longer have all changes before ', timeView(audit.kept_since), '.');
+      const since = audit.kept_since && h('p.note', 'The list may lack changes before ', timeView(audit.kept_since), '.');
       return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none)), since];
     });
     return card(this.key === undefined ? 'Who changed these keys' : 'Who changed this key', undefined, content);

@@ -53,13 +53,18 @@ pub(crate) async fn run(source: &impl Source, arguments: &Arguments) -> Result<(
             "annulus: this {kind} is not audited, so its changes are not recorded; add a prefix with `annulus access audit PREFIX`, or \
              on Kubernetes in spec.security.auditedPrefixes"
         );
-    } else if rows.is_empty() && *output == Format::Text {
+    } else if rows.is_empty() && *output == Format::Text && coverage.missing.is_empty() {
         eprintln!(
             "No change of this {kind} is recorded. An expiry has no record, and neither has a change before the prefix was audited."
         );
     }
-    if let Some(time) = kept_since.as_ref().filter(|_| rows.len() < usize::from(*limit)) {
-        eprintln!("annulus: changes before {} may no longer be kept", cells::time(time));
+    if rows.is_empty() && key.as_ref().is_some_and(|key| key.as_encoded_bytes().ends_with(b"/")) {
+        eprintln!("annulus: this searched for one key; use `--prefix` for all keys that start with it");
+    }
+    let affects_rows =
+        |time: &&String| rows.len() < usize::from(*limit) || events.iter().any(|event| event.time < **time);
+    if let Some(time) = kept_since.as_ref().filter(affects_rows) {
+        eprintln!("annulus: the list may lack changes before {}", cells::time(time));
     }
     cells::missing(coverage).inspect(|warning| eprintln!("annulus: {warning}"));
     Ok(())

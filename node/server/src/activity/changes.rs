@@ -87,7 +87,7 @@ impl Search {
         // If the new file becomes the old one in between, it is opened twice. In the other order, it would be missed.
         let (new, old) = (open(NEW_FILE)?, open(OLD_FILE)?);
         let (mut found, mut found_bytes, mut kept_since) = (VecDeque::new(), 0, None);
-        let (hint, has_old) = (self.hint(), old.is_some());
+        let (hint, has_old, mut is_too_large) = (self.hint(), old.is_some(), false);
         for file in old.into_iter().chain(new) {
             for line in BufReader::with_capacity(64 * 1024, file).split(b'\n') {
                 let Ok(line) = String::from_utf8(line?) else { continue };
@@ -100,9 +100,13 @@ impl Search {
                 found_bytes += line.len();
                 found.push_front((event, line.len()));
                 while found.len() > self.limit || found_bytes > MAX_RESULT_BYTES {
+                    is_too_large = found.len() <= self.limit;
                     found_bytes -= found.pop_back().map_or(0, |(_, bytes)| bytes);
                 }
             }
+        }
+        if is_too_large {
+            kept_since = found.back().map(|(event, _)| event.time.clone());
         }
         Ok(AuditLog { kept_since, events: found.into_iter().map(|(event, _)| event).collect(), ..AuditLog::default() })
     }
@@ -195,6 +199,17 @@ mod tests {
         assert_eq!(times(&search(data.path(), b"a\"", false)), "3 2 1");
         assert_eq!(times(&search(data.path(), b"b", true)), "4");
         assert_eq!(times(&search(data.path(), b"", false)), "4 3 2");
+    }
+
+    #[test]
+    fn a_result_that_is_too_large_names_the_time_of_its_oldest_event() {
+        let data = tempfile::tempdir().unwrap();
+        (100..400).for_each(|at| append(data.path(), &line(at, &[b'a'; 4096], None), FILE_BYTES).unwrap());
+        let all = Search { keyspace: None, names: vec![Vec::new()], is_exact: false, limit: 1000 };
+        let log = all.run(data.path()).unwrap();
+        assert!(log.events.len() < 300);
+        assert_eq!(log.kept_since.unwrap(), log.events.last().unwrap().time);
+        assert_eq!(search(data.path(), b"", false).kept_since, None, "three events fit");
     }
 
     #[test]

@@ -121,7 +121,8 @@ impl Tables {
                     bytes: row.bytes_per_second,
                 };
                 let name = Name { keyspace, bytes, is_truncated: row.truncated };
-                self.add(list, name, Row { load, client: row.client.map(Arc::new), lead: load.requests });
+                let lead = row.client_min_per_second.unwrap_or_default();
+                self.add(list, name, Row { load, client: row.client.map(Arc::new), lead });
             }
         }
     }
@@ -143,6 +144,7 @@ impl Tables {
                 writes_per_second: rate(row.load.writes),
                 bytes_per_second: rate(row.load.bytes),
                 client: row.client.as_deref().cloned(),
+                client_min_per_second: Some(rate(row.lead)),
             }));
         }
         top
@@ -232,6 +234,18 @@ mod tests {
         count(&windows, start, "a", "key");
         assert_eq!(windows.report(start + WINDOW, 9).keys.len(), 1);
         assert_eq!(windows.report(start + WINDOW * 2, 9).keys, []);
+    }
+
+    #[test]
+    fn the_busiest_client_of_the_store_need_not_be_that_of_the_busiest_member() {
+        let (members, start, mut sum) = (<[Windows; 2]>::default(), Instant::now(), Tables::default());
+        for (member, subject, requests) in [(0, "other", 51), (0, "flooder", 49), (1, "flooder", 90)] {
+            (0..requests).for_each(|_| count(&members[member], start, subject, "hot"));
+        }
+        for member in &members {
+            sum.add_report(member.report(start, 9));
+        }
+        assert_eq!(sum.report(1.0, 9).keys.remove(0).client.unwrap().subject.as_deref(), Some("flooder"));
     }
 
     #[test]
