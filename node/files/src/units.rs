@@ -43,6 +43,9 @@ pub fn size(text: &str) -> Result<u64, Error> {
         return Err(Error::NoNumber { example });
     }
     let quantity = match unit {
+        _ if unit.starts_with(',') => {
+            return Err(Error::NoNumber { example: "1536MiB, or have a decimal point, as in 1.5GiB" });
+        }
         "" => return Err(Error::NoUnit { units: SIZE_UNITS, example }),
         "B" => number,
         "KiB" | "MiB" | "GiB" | "TiB" => &text[..text.len() - 1],
@@ -81,7 +84,7 @@ fn number_with_unit(
     if unit.is_empty() {
         return Err(Error::NoUnit { units, example });
     }
-    if unit.strip_prefix('.').is_some_and(|rest| rest.starts_with(|digit: char| digit.is_ascii_digit())) {
+    if unit.strip_prefix(['.', ',']).is_some_and(|rest| rest.starts_with(|digit: char| digit.is_ascii_digit())) {
         return Err(Error::Fraction { example: "1500ms instead of 1.5s" });
     }
     let (_, factor) = table.iter().find(|(name, _)| *name == unit).ok_or(Error::UnknownUnit { units })?;
@@ -125,7 +128,9 @@ mod tests {
         for text in ["", "s", "-1s", "+1s", "NaN", " 1s", "0x1s"] {
             assert!(matches!(duration(text), Err(Error::NoNumber { .. } | Error::UnknownUnit { .. })), "{text}");
         }
-        assert!(matches!(duration("1.5s"), Err(Error::Fraction { .. })));
+        for text in ["1.5s", "1,5s"] {
+            assert!(matches!(duration(text), Err(Error::Fraction { .. })), "{text}");
+        }
         for text in ["1 s", "1S", "1sec", "1s1s"] {
             assert!(matches!(duration(text), Err(Error::UnknownUnit { .. })), "{text}");
         }
@@ -135,7 +140,7 @@ mod tests {
         for text in ["64MB", "64m", "1.5 GiB", "1.5gib"] {
             assert_eq!(size(text), Err(Error::UnknownUnit { units: SIZE_UNITS }), "{text}");
         }
-        for text in ["", ".", "MiB", "1.2.3MiB", "-1MiB"] {
+        for text in ["", ".", "MiB", "1.2.3MiB", "1,5GiB", "-1MiB"] {
             assert!(matches!(size(text), Err(Error::NoNumber { .. })), "{text}");
         }
         assert!(matches!(size("64"), Err(Error::NoUnit { .. })));
