@@ -224,7 +224,12 @@ fn growths<'a>(quotas: &'a [Quota], planned: &[Planned<'_>]) -> Vec<(&'a Quota, 
 
 fn problem(visit: &Visit<'_>, Exceeded { quota, limit, max, used, is_certain }: &Exceeded<'_>) -> Problem {
     let (prefix, unit) = (&quota.keys, limit.name());
-    let owner = if prefix.is_empty() { "the whole store".to_owned() } else { format!("the prefix `{prefix}`") };
+    let size = format!("{max} {}", if *max == 1 { unit.trim_end_matches('s') } else { unit });
+    let owner = if prefix.is_empty() {
+        "the whole store".to_owned()
+    } else {
+        format!("the prefix `{}`", prefix.escape_debug())
+    };
     // The use of a wider prefix includes keys that the caller may not read.
     let may_see = visit.caller().may(annulus_access::Can::Read, prefix.as_bytes());
     let has = if may_see {
@@ -234,13 +239,13 @@ fn problem(visit: &Visit<'_>, Exceeded { quota, limit, max, used, is_certain }: 
     };
     let problem = if *is_certain {
         let detail = format!(
-            "the write does not fit: {owner} has a quota of {max} {unit}{has}; delete keys, or raise the quota; \
+            "the write does not fit: {owner} has a quota of {size}{has}; delete keys, or raise the quota; \
              nothing was changed"
         );
         Problem::new(Kind::QuotaExceeded, detail)
     } else {
         let detail = format!(
-            "recent writes may have used up the quota of {max} {unit} of {owner}; retry when they are counted; \
+            "recent writes may have used up the quota of {size} of {owner}; retry when they are counted; \
              nothing was changed"
         );
         Problem::temporary(Kind::RateLimited, detail)

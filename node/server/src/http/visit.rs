@@ -135,8 +135,9 @@ impl<'a> Visit<'a> {
             return Ok(());
         }
         self.count_rejection(Limit::Requests);
+        let unit = if limit == 1 { "request" } else { "requests" };
         let detail = format!(
-            "`{subject}` has reached its limit of {limit} requests per second; send fewer, or raise `requestsPerSecond` in its \
+            "`{subject}` has reached its limit of {limit} {unit} per second; send fewer, or raise `requestsPerSecond` in its \
              access rule; nothing was changed"
         );
         Err(Problem::temporary(Kind::RateLimited, detail).with("subject", subject).with("limit", limit))
