@@ -19,7 +19,9 @@ const EXACT_TIME: Duration = Duration::from_secs(60);
 
 /// Arguments of `usage`.
 #[derive(Debug, Args)]
-#[command(after_help = "Sizes are those of keys and values, without replication. See docs/incidents.md")]
+#[command(
+    after_help = "Counts the keys that you may read, and their values, without replication. See docs/incidents.md"
+)]
 pub struct Arguments {
     /// Prefix of the keys [default: all keys]
     prefix: Option<OsString>,
