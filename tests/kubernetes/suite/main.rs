@@ -16,6 +16,7 @@
 //! - [`reports`]: status and events name the cause of each fault, even after the operator's node is lost.
 //! - [`recovery`]: two of three volumes are lost.
 //! - [`zones`]: members return to a zone that was unavailable.
+//! - [`volumes`]: a volume grows automatically.
 //! - [`deletion`]: volume retention.
 //! - [`backups`]: a schedule, a final backup, a restore with five members, a backup to a volume, and reads of backups.
 //! - [`sidecars`]: applications whose locks are released when their pods end.
@@ -47,7 +48,7 @@
 //! ```text
 //! kill|start|freeze|thaw|cut|heal NODE
 //! empty NODE DIRECTORY
-//! mount NODE DIRECTORY SIZE
+//! mount|resize NODE DIRECTORY SIZE
 //! crash NODE POD_UID COMMAND_PATTERN
 //! ```
 
@@ -79,5 +80,6 @@ mod sidecars;
 mod teams;
 mod tls;
 mod tutorial;
+mod volumes;
 mod wait;
 mod zones;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::command::{self, CommandError};
 
@@ -108,6 +108,15 @@ impl Nodes {
         self.run(&args).await.unwrap_or_else(|failed| panic!("{failed}"));
     }
 
+    /// Changes the size of a file system from [`Self::mount`].
+    pub(crate) async fn resize(&self, node: &str, folder: &str, size: &str) {
+        let args = match &self.backend {
+            Backend::Kind => args(&["docker", "exec", node, "mount", "-o", &format!("remount,size={size}"), folder]),
+            Backend::Program(program) => args(&[program, "resize", node, folder, size]),
+        };
+        self.run(&args).await.unwrap_or_else(|failed| panic!("{failed}"));
+    }
+
     /// Kills the process in a pod whose command line matches `command`.
     pub(crate) async fn crash(&self, node: &str, pod_uid: &str, command: &str) {
         let args = match &self.backend {
@@ -128,6 +137,20 @@ impl Nodes {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         command::run(args[0], &args[1..], "", WAIT_LIMIT).await
     }
+}
+
+/// Returns the manifest of a PersistentVolume for a directory of a node.
+pub(crate) fn local_volume(name: &str, (node, folder): (&str, &str), size: &str, class: &str) -> Value {
+    let in_node = json!({"nodeSelectorTerms": [{"matchExpressions": [
+        {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]},
+    ]}]});
+    json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
+        "spec": {
+            "capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"], "storageClassName": class,
+            "persistentVolumeReclaimPolicy": "Retain", "local": {"path": folder}, "nodeAffinity": {"required": in_node},
+        },
+    })
 }
 
 impl Drop for Nodes {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, IMAGE, WAIT_LIMIT, condition, list, text};
 use crate::kubernetes::{SYSTEM, schedulable_nodes, skip};
-use crate::nodes::{Fault, Nodes};
+use crate::nodes::{Fault, Nodes, local_volume};
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
@@ -105,16 +105,7 @@ async fn fill_a_volume(scenario: &Scenario) {
     };
     let (node, folder) = (text(&node, "/metadata/name").to_owned(), "/var/lib/annulus-e2e-small");
     nodes.mount(&node, folder, "80m").await;
-    let in_node = json!({"nodeSelectorTerms": [{"matchExpressions": [
-        {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]},
-    ]}]});
-    let volume = json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "annulus-e2e-small"},
-        "spec": {
-            "capacity": {"storage": "80M"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "",
-            "persistentVolumeReclaimPolicy": "Retain", "local": {"path": folder}, "nodeAffinity": {"required": in_node},
-        },
-    });
+    let volume = local_volume("annulus-e2e-small", (&node, folder), "80M", "");
     let small = scenario.cluster("small");
     let storage = json!({"storage": {"size": "64Mi", "storageClassName": "-"}, "partitions": 1});
     small.create(1, &storage).await;
