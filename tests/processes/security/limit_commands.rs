@@ -13,12 +13,17 @@ spec:
   limits: {requestsPerSecond: 9, quotas: [{keys: orders/, maxKeys: 5}]}
 ";
 
-#[tokio::test]
-async fn limits_and_audited_prefixes_stay_until_they_are_removed() {
+async fn one_member() -> Dev {
     let mut dev = Dev::new().await;
     dev.set_members(1);
     dev.start();
     dev.until_ready().await;
+    dev
+}
+
+#[tokio::test]
+async fn limits_and_audited_prefixes_stay_until_they_are_removed() {
+    let dev = one_member().await;
     let shell = dev.shell();
     shell.write("orders.yaml", RULE);
     for command in [
@@ -68,10 +73,7 @@ async fn limits_and_audited_prefixes_stay_until_they_are_removed() {
 
 #[tokio::test]
 async fn a_misspelt_subject_or_keyspace_gets_a_warning() {
-    let mut dev = Dev::new().await;
-    dev.set_members(1);
-    dev.start();
-    dev.until_ready().await;
+    let dev = one_member().await;
     let shell = dev.shell();
     shell.write("shop.yaml", "spec: {subjects: [{user: alice}], allow: [{keyspace: shop, can: [read]}]}");
     shell.run("access apply -f shop.yaml", 0);
@@ -93,4 +95,40 @@ async fn a_misspelt_subject_or_keyspace_gets_a_warning() {
     shell.check("access quota list", 0, "`annulus access quota` lists all");
     shell.check("access rate list", 0, "`annulus access rate` lists all");
     shell.check("access audit list", 0, "is now audited");
+}
+
+#[tokio::test]
+async fn a_new_quota_that_is_full_gets_a_warning() {
+    let dev = one_member().await;
+    let shell = dev.shell();
+    shell.run("put orders/1 value", 0);
+    shell.write("orders.yaml", &RULE.replace("maxKeys: 5", "maxKeys: 0"));
+    for (command, amount) in [
+        ("quota orders/ --keys 2 --bytes 1KiB", None),
+        ("quota orders/ --keys 1", Some("1 key")),
+        ("quota orders/ --bytes 5B", Some("13 B")),
+        ("quota orders/ --remove", None),
+        ("quota other/ --keys 1", None),
+        ("apply -f orders.yaml", Some("1 key")),
+        ("apply -f orders.yaml", None),
+    ] {
+        let (_, stderr) = shell.run(&format!("access {command}"), 0);
+        let reported = stderr.split_once("already has ").and_then(|(_, rest)| rest.split(',').next());
+        assert_eq!(reported, amount, "{command}: {stderr}");
+    }
+}
+
+#[tokio::test]
+async fn a_prefix_with_a_line_break_is_listed_in_the_form_that_removes_it() {
+    let dev = one_member().await;
+    let shell = dev.shell();
+    for command in ["quota a%0Ab/ --bytes 1B", "audit a%0Ab/"] {
+        let (listed, _) = shell.run(&format!("access {command}"), 0);
+        assert!(listed.contains("\"a%0Ab/\""), "{listed}");
+    }
+    shell.check("put a%0Ab/c value", 1, r"`a\nb/` has a quota of 1 byte,");
+    for list in ["quota", "audit"] {
+        shell.run(&format!("access {list} a%0Ab/ --remove"), 0);
+        assert_eq!(json_of(&shell, &format!("access {list}")), json!([]));
+    }
 }

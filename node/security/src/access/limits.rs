@@ -11,7 +11,8 @@ use annulus_command::output::{self, Format};
 use annulus_files::units::write_size;
 use serde_json::{Value, json};
 
-use super::text::{visible, warn_of_wildcard};
+use super::full_quotas;
+use super::text::{quoted_prefix, visible, warn_of_wildcard};
 use crate::args::{SetAudit, SetQuota, SetRate};
 use crate::policy::Editor;
 use crate::rules;
@@ -27,7 +28,7 @@ pub(super) async fn quota(SetQuota { prefix, bytes, keys, remove, show }: &SetQu
     if let Some(prefix) = prefix.as_ref().filter(|_| *remove || bytes.is_some() || keys.is_some()) {
         if *remove {
             let has_quota = |rule: &LimitRule| rule.quotas.iter().any(|quota| quota.keys == *prefix);
-            check_removal(&full, QUOTA_RULE, &format!("quota on {prefix:?}"), has_quota)?;
+            check_removal(&full, QUOTA_RULE, &format!("quota on {}", quoted_prefix(prefix)), has_quota)?;
         } else {
             warn_of_wildcard(prefix);
         }
@@ -37,12 +38,17 @@ pub(super) async fn quota(SetQuota { prefix, bytes, keys, remove, show }: &SetQu
             rule.quotas.sort_by(|one, other| one.keys.cmp(&other.keys));
         };
         full = editor.change(|full| edit_rule(full, QUOTA_RULE, change)).await?;
+        let own = full.limits.iter().filter_map(|rules| rules.get(QUOTA_RULE)).flat_map(|rule| &rule.quotas);
+        full_quotas::warn(&editor.client, own.filter(|quota| quota.keys == *prefix)).await;
     }
     let all = full.limits.iter().flatten().flat_map(|(name, rule)| rule.quotas.iter().map(move |quota| (name, quota)));
     let overlaps = |quota: &Quota| prefix.iter().all(|it| it.starts_with(&quota.keys) || quota.keys.starts_with(it));
     let mut quotas = Vec::from_iter(all.filter(|(_, quota)| overlaps(quota)));
     if let Some(prefix) = prefix.as_ref().filter(|_| quotas.is_empty() && !remove) {
-        eprintln!("annulus: no quota overlaps the prefix {prefix:?}; `annulus access quota` lists all quotas");
+        eprintln!(
+            "annulus: no quota overlaps the prefix {}; `annulus access quota` lists all quotas",
+            quoted_prefix(prefix)
+        );
     }
     quotas.sort_by_key(|(_, quota)| &quota.keys);
     let rows = quotas.into_iter().map(|(name, Quota { keys, max_bytes, max_keys, .. })| {
@@ -50,7 +56,7 @@ pub(super) async fn quota(SetQuota { prefix, bytes, keys, remove, show }: &SetQu
         let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         (
             json!({"prefix": keys, "max_bytes": max_bytes, "max_keys": max_keys, "rule": name}),
-            vec![format!("{keys:?}"), cell(size), cell(count), visible(name)],
+            vec![quoted_prefix(keys), cell(size), cell(count), visible(name)],
         )
     });
     print(show.output, &["prefix", "max bytes", "max keys", "rule"], &[1, 2], rows)
@@ -101,7 +107,8 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
             warn_of_wildcard(prefix);
         } else if !prefixes(full.audit.get_or_insert_default(), keyspace).contains(prefix) {
             return Err(Failure::Refused(format!(
-                "{prefix:?} is not an audited prefix; `annulus access audit` lists them. Nothing was changed."
+                "{} is not an audited prefix; `annulus access audit` lists them. Nothing was changed.",
+                quoted_prefix(prefix)
             )));
         }
         let change = |full: &mut FullPolicy| {
@@ -114,7 +121,7 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
         };
         full = editor.change(change).await?;
         if !remove {
-            eprintln!("annulus: the prefix {prefix:?} is now audited; `--remove` undoes this");
+            eprintln!("annulus: the prefix {} is now audited; `--remove` undoes this", quoted_prefix(prefix));
             keyspace.inspect(|keyspace| warn_of_unknown_keyspace(&full, keyspace));
         }
     }
@@ -122,7 +129,7 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
     let lists = [(None, &keys)].into_iter().chain(keyspaces.iter().map(|(name, prefixes)| (Some(name), prefixes)));
     let all = lists.flat_map(|(keyspace, prefixes)| prefixes.iter().map(move |prefix| (prefix, keyspace)));
     let rows = all.map(|(prefix, keyspace)| {
-        let row = vec![format!("{prefix:?}"), keyspace.map_or("-", String::as_str).to_owned()];
+        let row = vec![quoted_prefix(prefix), keyspace.map_or("-", String::as_str).to_owned()];
         (json!({"prefix": prefix, "keyspace": keyspace}), row)
     });
     print(show.output, &["audited prefix", "keyspace"], &[], rows)

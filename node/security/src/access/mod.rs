@@ -1,6 +1,7 @@
 //! `annulus access`: the access rules of a store outside Kubernetes.
 
 pub mod documents;
+mod full_quotas;
 mod limits;
 mod text;
 pub mod tokens;
@@ -9,7 +10,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Subject};
+use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Quota, Subject};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format};
 use annulus_command::{eprintln, input};
@@ -58,7 +59,12 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
         let outcome = before.get(name).map_or("created", |old| if old == rule { "unchanged" } else { "replaced" });
         writeln!(io::stdout(), "{name} {outcome}")?;
     }
+    full_quotas::warn(&editor.client, quotas(&rules).filter(|new| quotas(&before).all(|old| old != *new))).await;
     Ok(())
+}
+
+fn quotas(rules: &Rules) -> impl Iterator<Item = &Quota> {
+    rules.values().flat_map(|rule| &rule.limits).flat_map(|rule| &rule.quotas)
 }
 
 async fn list(arguments: &Show) -> Result<(), Failure> {
@@ -84,7 +90,8 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
         }
         if let Some(rule) = &parts.limits {
             if let Some(rate) = rule.requests_per_second {
-                add_row(&rule.subjects, format!("at most {rate} requests per second for each subject"));
+                let unit = if rate == 1 { "request" } else { "requests" };
+                add_row(&rule.subjects, format!("at most {rate} {unit} per second for each subject"));
             }
             rule.quotas.iter().for_each(|quota| add_row(&[], quota_text(quota)));
         }

@@ -1,7 +1,7 @@
 //! Names, prefixes and limits in the output of `annulus access`.
 
 use annulus_access::Quota;
-use annulus_command::eprintln;
+use annulus_command::{eprintln, output};
 use annulus_files::units::write_size;
 
 /// Puts a name in quotes if a part of it can't be seen.
@@ -10,8 +10,13 @@ pub(super) fn visible(name: &str) -> String {
     if name.trim() == name && quoted.len() == name.len() + 2 { name.to_owned() } else { quoted }
 }
 
+/// Formats a prefix as an argument of `access quota` and `access audit`.
+pub(super) fn quoted_prefix(prefix: &str) -> String {
+    format!("{:?}", output::name(prefix.as_bytes()))
+}
+
 pub(super) fn quota_text(quota: &Quota) -> String {
-    let keys = quota.max_keys.map(|keys| format!("{keys} {}", if keys == 1 { "key" } else { "keys" }));
+    let keys = quota.max_keys.map(output::keys);
     let limits = Vec::from_iter(quota.max_bytes.map(write_size).into_iter().chain(keys));
     format!("at most {} under {:?}", limits.join(" and "), quota.keys)
 }
