@@ -26,7 +26,7 @@ pub(super) async fn warn(client: &Client, quotas: impl IntoIterator<Item = &Quot
         if let Some(amount) = reached(quota, &used) {
             let prefix = quoted_prefix(&quota.keys);
             eprintln!(
-                "annulus: the prefix {prefix} already has {amount}, so its quota rejects writes that add to that"
+                "annulus: the prefix {prefix} already has {amount}, so its quota is full; delete keys, or raise it"
             );
         }
     }
