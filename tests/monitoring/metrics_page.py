@@ -68,11 +68,11 @@ class Rare:
 
 
 RARE = {
-    "annulus_disputed_partition": Rare("Members", "gauge", {"partition"}, "node/server/src/node/integrity.rs", "A partition whose"),
+    "annulus_disputed_partition": Rare("Members", "gauge", {"partition"}, "node/member/server/src/node/integrity.rs", "A partition whose"),
     "annulus_replica_damage_timestamp_seconds": Rare(
-        "Members", "gauge", {"partition", "repaired"}, "node/server/src/node/integrity.rs", "Time at which the latest damage"
+        "Members", "gauge", {"partition", "repaired"}, "node/member/server/src/node/integrity.rs", "Time at which the latest damage"
     ),
-    "annulus_txn_recoveries_total": Rare("Members", "counter", {"decision"}, "node/server/src/metrics.rs", "Recoveries of"),
+    "annulus_txn_recoveries_total": Rare("Members", "counter", {"decision"}, "node/member/server/src/metrics.rs", "Recoveries of"),
     "annulus_operator_cluster_disputed_partition": Rare(
         "Operator", "gauge", {"namespace", "cluster", "partition", "members"}, "operator/src/integrity_metrics.rs", "1 for a partition"
     ),
@@ -136,7 +136,7 @@ def registered() -> list[tuple[Path, str]]:
     """Returns the names that the source registers, without their prefixes and units. It finds calls, and pairs of a name and its help."""
     pattern = r'(?:register|register_with_unit|encode_descriptor)\(\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s*"[A-Z0-9][^"]* '
     found: list[tuple[Path, str]] = []
-    for folder in (*ROOT.glob("node/*/src"), ROOT / "operator" / "src"):
+    for folder in (*ROOT.glob("node/*/src"), *ROOT.glob("node/*/*/src"), ROOT / "operator" / "src"):
         for file in folder.rglob("*.rs"):
             source = file.read_text().split("#[cfg(test)]\nmod tests {")[0]
             if "prometheus_client" in source:

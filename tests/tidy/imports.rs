@@ -33,7 +33,7 @@ fn cycles_of_all_crates(trees: &Trees) -> Vec<String> {
             crates.entry(root.to_path_buf()).or_default().insert(module(below_root), syntax);
         }
     }
-    assert!(crates.contains_key(Path::new("node/core/src")), "the crates were not found");
+    assert!(crates.contains_key(Path::new("node/member/core/src")), "the crates were not found");
     let mut found = Vec::new();
     for (root, files) in &crates {
         let modules: BTreeSet<Module> = files.keys().cloned().collect();

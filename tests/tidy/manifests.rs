@@ -105,7 +105,7 @@ fn the_cores_clippy_bans_include_those_of_the_workspace() {
             .map(str::to_owned)
             .collect()
     };
-    let missing = lines("clippy.toml").difference(&lines("node/core/clippy.toml")).cloned().collect();
+    let missing = lines("clippy.toml").difference(&lines("node/member/core/clippy.toml")).cloned().collect();
     assert_none("clippy reads only the nearest clippy.toml, and the core's lacks", missing);
 }
 

@@ -89,7 +89,7 @@ fn configuration_has_the_real_resource_fields() {
 
 #[test]
 fn the_api_page_lists_every_route() {
-    let api: Value = serde_json::from_str(&page("node/api/src/openapi/openapi.json")).unwrap();
+    let api: Value = serde_json::from_str(&page("node/shared/api/src/openapi/openapi.json")).unwrap();
     let rows = api["paths"].as_object().unwrap().iter().map(|(path, route)| {
         let methods =
             ["get", "put", "post", "patch", "delete"].into_iter().filter(|method| route.get(method).is_some());

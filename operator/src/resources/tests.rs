@@ -210,7 +210,7 @@ fn a_pod_passes_restricted_pod_security() {
 
 #[test]
 fn members_know_every_variable_that_is_set() {
-    let known = include_str!("../../../node/server/src/config.rs");
+    let known = include_str!("../../../node/member/server/src/config.rs");
     let (_, _, container) = parts(second_pod(&full()));
     let ours = container.env.unwrap().into_iter().filter(|variable| variable.name.starts_with("ANNULUS_"));
     let ours: Vec<String> = ours.map(|variable| variable.name).collect();

@@ -1,6 +1,6 @@
 //! A store without processes. It uses the real map and move planner, and a model of the Raft groups.
 
-#[path = "../../../node/core/tests/groups/mod.rs"]
+#[path = "../../../node/member/core/tests/groups/mod.rs"]
 pub mod groups;
 
 use std::collections::{BTreeMap, BTreeSet};

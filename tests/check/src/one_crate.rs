@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     const TREE: &str =
-        "annulus v0.1.0 (/my (old) files/node/cli)\n\nannulus-node v0.1.0 (/my (old) files/node/server)\n";
+        "annulus v0.1.0 (/my (old) files/node/cli)\n\nannulus-node v0.1.0 (/my (old) files/node/member/server)\n";
 
     fn select_in_tree(wanted: Option<&str>) -> Result<&'static str, String> {
         select(&parse(TREE, Path::new("/my (old) files")), wanted)
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn a_crate_is_selected_by_its_name_or_folder() {
-        for wanted in ["annulus-node", "node/server", "node/server/"] {
+        for wanted in ["annulus-node", "node/member/server", "node/member/server/"] {
             assert_eq!(select_in_tree(Some(wanted)), Ok("annulus-node"));
         }
     }
@@ -60,7 +60,7 @@ mod tests {
     fn a_missing_or_unknown_name_is_rejected_with_the_list_of_crates() {
         for (wanted, problem) in [(None, "no crate was given"), (Some("server"), "there is no crate `server`")] {
             let error = select_in_tree(wanted).unwrap_err();
-            assert!(error.contains(problem) && error.contains(" node/server\n"), "{error}");
+            assert!(error.contains(problem) && error.contains(" node/member/server\n"), "{error}");
         }
     }
 }

@@ -298,13 +298,13 @@ pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "console-eslint",
         command: "npm --prefix node/clients/javascript exec --no -- \
-                  eslint --config node/console/eslint.config.mjs node/console",
+                  eslint --config node/member/console/eslint.config.mjs node/member/console",
         needs: &[Tool::Eslint],
         ..CHECK
     },
     Step {
         name: "console-types",
-        command: "npm --prefix node/clients/javascript exec --no -- tsc --project node/console",
+        command: "npm --prefix node/clients/javascript exec --no -- tsc --project node/member/console",
         needs: &[Tool::Eslint],
         ..CHECK
     },

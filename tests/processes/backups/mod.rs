@@ -1,5 +1,5 @@
 //! Moments, backups and restores with real processes. The simulator checks moments under many more faults, and
-//! `node/backup/tests` checks the format and the faults of the storage.
+//! `node/shared/backup/tests` checks the format and the faults of the storage.
 
 mod archive;
 mod faults;

@@ -1,4 +1,4 @@
-import client from '../clients/javascript/eslint.config.js';
+import client from '../../clients/javascript/eslint.config.js';
 
 const classes = ['Blob', 'Element', 'Event', 'EventTarget', 'FormData', 'HTMLElement', 'Text', 'URLSearchParams'];
 const functions = ['atob', 'btoa', 'fetch', 'getSelection', 'matchMedia', 'reportError', 'requestAnimationFrame', 'setInterval'];

@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn store_errors_end_with_a_link_to_an_existing_entry() {
-        let page = include_str!("../../../docs/troubleshooting.md").to_lowercase().replace(' ', "-");
+        let page = include_str!("../../../../docs/troubleshooting.md").to_lowercase().replace(' ', "-");
         let unavailable =
             |reason: &str, overloaded| Error::Unavailable { reason: reason.to_owned(), overloaded, attempts: 1 };
         for (error, expected) in [
