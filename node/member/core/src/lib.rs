@@ -22,7 +22,6 @@
 pub mod bugs;
 pub mod changes;
 pub mod codec;
-mod compat;
 pub mod frame;
 pub mod group;
 pub mod id;
