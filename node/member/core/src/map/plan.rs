@@ -78,9 +78,6 @@ pub struct MemberStatus {
     pub leads: u32,
 }
 
-#[doc(hidden)]
-pub use MemberStatus as Heard;
-
 impl Plan {
     /// Builds the plan from the map and the latest reports.
     pub fn of(map: &Map, reports: &Reports, now: Instant) -> Self {

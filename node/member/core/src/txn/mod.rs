@@ -41,6 +41,4 @@ pub use coordinator::{Answer, Coordinator, Failure};
 pub use recoveries::Recoveries;
 pub use recovery::Recovery;
 pub use snapshot::{Seen, Snapshot};
-#[doc(hidden)]
-pub use transaction::GroupRequest as Ask;
 pub use transaction::*;

@@ -45,5 +45,3 @@ pub(super) use deadlines::Deadlines;
 pub(super) use holds::Holds;
 pub use holds::{Blocker, resources};
 pub(super) use outcome_index::{Outcomes, Unwritten};
-#[doc(hidden)]
-pub use {command::Resource as Thing, holds::resources as things};
