@@ -111,7 +111,7 @@ impl Stopwatch {
     }
 
     /// Returns the phases of a request that gets its reply in the round from `began` to `now`.
-    pub fn phases(&self, (began, now): (Instant, Instant), request: RequestId) -> Phases {
+    pub fn phases(&self, began: Instant, now: Instant, request: RequestId) -> Phases {
         let times = self.requests[index(request)];
         let released = if times.is_held { now } else { times.released };
         let synced = match times.synced {
@@ -138,7 +138,7 @@ mod tests {
     const ID: RequestId = RequestId(3);
 
     fn phases(stopwatch: &Stopwatch, began: u64, now: u64) -> [u32; 3] {
-        let Phases { holds_us, disk_us, consensus_us } = stopwatch.phases((Instant(began), Instant(now)), ID);
+        let Phases { holds_us, disk_us, consensus_us } = stopwatch.phases(Instant(began), Instant(now), ID);
         [holds_us, disk_us, consensus_us]
     }
 

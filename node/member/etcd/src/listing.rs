@@ -94,7 +94,9 @@ impl Pages {
     async fn select(
         &mut self,
         source: &mut impl Source,
-        (order, last, limit): (Order, Option<&Item>, u64),
+        order: Order,
+        last: Option<&Item>,
+        limit: u64,
         held: usize,
     ) -> Result<Vec<Item>, Status> {
         let (mut selected, mut bytes) = (Vec::new(), 0);
@@ -151,7 +153,7 @@ impl Listing {
     ) -> Result<(), Status> {
         let (mut pages, limit) = (self.pages(first), self.query.limit);
         if let Some(order) = self.query.order {
-            let mut items = pages.select(source, (order, None, limit), *kept).await?;
+            let mut items = pages.select(source, order, None, limit, *kept).await?;
             let mut left = pages.matched.min(limit);
             // The first pass has seen all items. With a limit, their mean size is an estimate.
             check_sorted(*sorted_bytes + pages.bytes / pages.matched.max(1) * left)?;
@@ -162,7 +164,7 @@ impl Listing {
                 let last = items.last().filter(|_| left > 0).cloned();
                 self.add(items, kept);
                 let Some(last) = last else { break };
-                items = self.pages(None).select(source, (order, Some(&last), left), *kept).await?;
+                items = self.pages(None).select(source, order, Some(&last), left, *kept).await?;
             }
         } else {
             while let Some(items) = pages.next(source, *kept).await? {
@@ -230,7 +232,7 @@ impl Listing {
     async fn read_items(&mut self, source: &mut impl Source, kept: usize) -> Result<(), Status> {
         let mut pages = self.pages(None);
         if let Some(order) = self.query.order {
-            self.items = pages.select(source, (order, self.last.as_ref(), self.unread), kept).await?.into();
+            self.items = pages.select(source, order, self.last.as_ref(), self.unread, kept).await?.into();
         } else if let Some(scan) = &mut pages.rest {
             (scan.limit, scan.counts_all) = (self.unread, false);
             if let Some(last) = &self.last {

@@ -43,7 +43,13 @@ pub(crate) enum Kind {
     Delete,
 }
 
-type Converted = Result<(Action, Operation), Status>;
+/// One operation of a request.
+struct Converted {
+    /// The work of the keyspace.
+    action: Action,
+    /// The shape of its response.
+    operation: Operation,
+}
 
 impl Plan {
     /// Checks a range.
@@ -77,7 +83,7 @@ impl Plan {
         Ok(plan)
     }
 
-    fn new(is_stale: bool, (action, operation): (Action, Operation), elements: usize) -> Self {
+    fn new(is_stale: bool, Converted { action, operation }: Converted, elements: usize) -> Self {
         Self {
             txn: if let Action::Txn(txn) = action { txn } else { Txn::of(action) },
             shape: Shape(operation),
@@ -103,13 +109,14 @@ fn require_key(key: &[u8]) -> Result<(), Status> {
     if key.is_empty() { Err(Status::EMPTY_KEY) } else { Ok(()) }
 }
 
-fn range(request: RangeRequest) -> Converted {
+fn range(request: RangeRequest) -> Result<Converted, Status> {
     require_key(&request.key)?;
     let (revision, query) = (positive(request.revision), Query::of_range(request)?);
-    Ok((Action::Range { scan: query.scan.clone(), revision }, Operation::Keys(Kind::Range, query)))
+    let action = Action::Range { scan: query.scan.clone(), revision };
+    Ok(Converted { action, operation: Operation::Keys(Kind::Range, query) })
 }
 
-fn put(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> Converted {
+fn put(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> Result<Converted, Status> {
     check_key(&key)?;
     if ignore_value && !value.is_empty() {
         return Err(Status::VALUE_PROVIDED);
@@ -119,18 +126,20 @@ fn put(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: Pu
     }
     let query = Query::of_previous(KeyRange::single(key.clone()), prev_kv);
     let (value, lease) = ((!ignore_value).then_some(value), (!ignore_lease).then_some(lease));
-    Ok((Action::Put { key, value, lease, with_previous: prev_kv }, Operation::Keys(Kind::Put, query)))
+    let action = Action::Put { key, value, lease, with_previous: prev_kv };
+    Ok(Converted { action, operation: Operation::Keys(Kind::Put, query) })
 }
 
-fn delete(DeleteRangeRequest { key, range_end, prev_kv }: DeleteRangeRequest) -> Converted {
+fn delete(DeleteRangeRequest { key, range_end, prev_kv }: DeleteRangeRequest) -> Result<Converted, Status> {
     require_key(&key)?;
     let range = key_range(key, range_end);
     let query = Query::of_previous(range.clone(), prev_kv);
-    Ok((Action::Delete { range, with_previous: prev_kv }, Operation::Keys(Kind::Delete, query)))
+    let action = Action::Delete { range, with_previous: prev_kv };
+    Ok(Converted { action, operation: Operation::Keys(Kind::Delete, query) })
 }
 
 /// `allowed` limits each of the three lists. Nested transactions get what the longest one leaves.
-fn txn(request: TxnRequest, allowed: usize, depth: usize, elements: &mut usize) -> Converted {
+fn txn(request: TxnRequest, allowed: usize, depth: usize, elements: &mut usize) -> Result<Converted, Status> {
     let TxnRequest { compare, success, failure } = request;
     let longest = compare.len().max(success.len()).max(failure.len());
     *elements += compare.len() + success.len() + failure.len();
@@ -141,20 +150,22 @@ fn txn(request: TxnRequest, allowed: usize, depth: usize, elements: &mut usize) 
     let mut branch = |requests: Vec<RequestOp>| {
         let mut converted = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
         for RequestOp { request_range, request_put, request_delete_range, request_txn } in requests {
-            converted.extend([match (request_range, request_put, request_delete_range, request_txn) {
+            let Converted { action, operation } = match (request_range, request_put, request_delete_range, request_txn)
+            {
                 (Some(request), None, None, None) => range(request)?,
                 (None, Some(request), None, None) => put(request)?,
                 (None, None, Some(request), None) => delete(request)?,
                 (None, None, None, Some(request)) => txn(request, allowed - longest, depth + 1, elements)?,
                 (None, None, None, None) => return Err(Status::KEY_NOT_FOUND),
                 _ => return Err(Status::invalid("each operation of a transaction must have one request")),
-            }]);
+            };
+            converted.extend([(action, operation)]);
         }
         Ok(converted)
     };
     let (then, otherwise) = (branch(success)?, branch(failure)?);
     let action = Action::Txn(Txn { comparisons, then: then.0, otherwise: otherwise.0 });
-    Ok((action, Operation::Txn { then: then.1, otherwise: otherwise.1 }))
+    Ok(Converted { action, operation: Operation::Txn { then: then.1, otherwise: otherwise.1 } })
 }
 
 fn comparison(compare: Compare) -> Result<Comparison, Status> {

@@ -153,7 +153,7 @@ impl Stream {
             return watch.map_or(Next::End(Ending::Replaced), |watch| self.compact(feed, watch, compacted));
         }
         match std::mem::replace(&mut self.call, CallState::None) {
-            CallState::Read(span, events, next) => return self.deliver(feed, span, (events, next), reserve),
+            CallState::Read(span, events, next) => return self.deliver(feed, span, events, next, reserve),
             CallState::Compacted(watch, compacted) => return self.compact(feed, watch, compacted),
             CallState::Failed => return Next::Pause,
             CallState::None | CallState::Status { .. } | CallState::History(_) => {}
@@ -187,8 +187,8 @@ impl Stream {
     }
 
     fn read(&mut self, feed: &mut Feed, map: &Map, span: Span, reserve: &mut dyn FnMut(usize) -> bool) -> Next {
-        if let Some(batch) = feed.read((self.id, span.watch), span.from, span.until) {
-            return self.deliver(feed, span, batch, reserve);
+        if let Some((events, next)) = feed.read((self.id, span.watch), span.from, span.until) {
+            return self.deliver(feed, span, events, next, reserve);
         }
         self.call = CallState::History(span);
         Next::Call(feed.history_call(map, (self.id, span.watch), span.from, self.failures))
@@ -345,7 +345,8 @@ impl Stream {
         &mut self,
         feed: &mut Feed,
         span: Span,
-        (mut events, next): (Vec<Event>, Position),
+        mut events: Vec<Event>,
+        next: Position,
         reserve: &mut dyn FnMut(usize) -> bool,
     ) -> Next {
         let watch = self.watches.get_mut(&span.watch).expect("no request is handled during a read");

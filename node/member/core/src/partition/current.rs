@@ -32,7 +32,8 @@ impl Partition {
         &self,
         state: &dyn State,
         query: &CurrentQuery,
-        (position, clock_ms): (Position, u64),
+        position: Position,
+        clock_ms: u64,
         page: &mut Vec<Change>,
     ) -> Result<Rest, Error> {
         let (mut last, mut bytes, mut read_bytes) = (None, 0, 0);

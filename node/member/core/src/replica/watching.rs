@@ -196,7 +196,7 @@ impl Replica {
         let is_full = batch.changes.iter().map(Change::bytes).sum::<usize>() > read.max_bytes;
         let rest = match batch.reached < read.applied || is_full {
             true => Rest::Unchanged,
-            false => partition.current(state, query, (read.applied, read.clock_ms), &mut batch.changes)?,
+            false => partition.current(state, query, read.applied, read.clock_ms, &mut batch.changes)?,
         };
         Ok(Reply::Watch(Response::Current { batch, rest }))
     }

@@ -224,14 +224,15 @@ impl Feed {
             self.positions[at] = change.position;
             let watches = self.subscribers.offer(&change.name, self.first + self.recent.len() as u64);
             if watches > 0 {
-                let entry = (self.issuer.of_feed(&self.positions), Published::shared(partition, change, watches));
-                self.recent_bytes += size(&entry);
-                self.recent.push_back(entry);
+                let id = self.issuer.of_feed(&self.positions);
+                let published = Published::shared(partition, change, watches);
+                self.recent_bytes += size(&id, &published);
+                self.recent.push_back((id, published));
             }
         }
         self.positions[at] = batch.reached;
         while self.recent_bytes > self.limits.recent_bytes && self.recent.len() > 1 {
-            self.recent_bytes -= self.recent.pop_front().as_ref().map_or(0, size);
+            self.recent_bytes -= self.recent.pop_front().map_or(0, |(id, published)| size(&id, &published));
             self.first += 1;
         }
     }
@@ -295,6 +296,6 @@ impl Feed {
 }
 
 /// Returns the memory of a recent change, including an estimate for its encoded forms.
-fn size((id, published): &(Bytes, Arc<Published>)) -> usize {
+fn size(id: &[u8], published: &Published) -> usize {
     id.len() + 2 * published.change.bytes()
 }

@@ -344,7 +344,7 @@ impl Rounds {
         }
         let (now, mut is_supported) = (self.clock.now(), None);
         for (request, reply) in &mut output.replies {
-            let phases = self.stopwatch.phases((began, now), *request);
+            let phases = self.stopwatch.phases(began, now, *request);
             let has_level = || self.shared.map().is_some_and(|map| map.level >= INSIGHT_LEVEL);
             if phases.total() >= self.timed_from && *is_supported.get_or_insert_with(has_level) {
                 *reply = Reply::Slow(phases, Box::new(std::mem::replace(reply, Reply::Get(None))));

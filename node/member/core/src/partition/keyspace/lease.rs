@@ -67,7 +67,7 @@ impl Editor<'_> {
     /// Deletes the next keys of a lease, and the lease with the last one.
     pub(super) fn continue_revoke(&mut self, mut progress: Unfinished) -> Result<(), Error> {
         let (id, (records, budget)) = (progress.lease, self.records_and_budget());
-        let (keys, rest) = records.attached((id, &progress.from), budget, work_of_write)?;
+        let (keys, rest) = records.attached(id, &progress.from, budget, work_of_write)?;
         if let Some(from) = self.delete_keys(&keys, &mut progress.next)?.or(rest) {
             self.keyspace.unfinished = Some(Unfinished { from, ..progress });
             return Ok(());

@@ -54,7 +54,7 @@ impl Partition {
             {
                 return Ok(Loaded::Gone);
             }
-            Load::Begin { restore, mode, settings } => self.begin_load(version, name, (restore, mode), settings)?,
+            Load::Begin { restore, mode, settings } => self.begin_load(version, name, restore, mode, settings)?,
             Load::Rows { id, .. } | Load::Finish { id, .. } | Load::Cancel { id } => id,
         };
         let Some((keyspace, mut loading)) = self.keyspaces.load_of(name).filter(|(keyspace, _)| keyspace.id == id)
@@ -101,7 +101,8 @@ impl Partition {
         &mut self,
         version: u64,
         name: &Name,
-        (restore, mode): (u64, LoadMode),
+        restore: u64,
+        mode: LoadMode,
         settings: Settings,
     ) -> Result<u64, Failure> {
         let found = self.keyspaces.load_of(name).map(|(keyspace, loading)| (keyspace.id, loading));

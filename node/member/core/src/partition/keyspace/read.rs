@@ -267,7 +267,8 @@ impl Records<'_> {
     /// Returns the first keys of a lease, and the next one. `work` returns the cost of a key.
     pub(super) fn attached(
         &self,
-        (lease, from): (LeaseId, &[u8]),
+        lease: LeaseId,
+        from: &[u8],
         budget: &mut Budget,
         work: fn(usize) -> usize,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {

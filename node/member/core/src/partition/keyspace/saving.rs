@@ -59,7 +59,7 @@ impl Editor<'_> {
         if previous.exists() && head.exists() && self.keyspace.captures.iter().all(is_saved) {
             return Ok(0);
         }
-        self.save((HEAD, key), head.exists(), |records| match previous.exists() {
+        self.save(HEAD, key, head.exists(), |records| match previous.exists() {
             true => Ok([encode_head(previous), records.value(previous)?].concat().into()),
             false => Ok(Bytes::new()),
         })
@@ -68,12 +68,13 @@ impl Editor<'_> {
     /// Saves a lease for the moments that need it, before it is granted or removed.
     pub(super) fn save_lease(&mut self, lease: LeaseId, will_exist: bool) -> Result<(), Error> {
         let read = |records: Records<'_>| Ok(records.lease(lease)?.map(Lease::encode).unwrap_or_default());
-        self.save((LEASE, &lease.to_be_bytes()), will_exist, read).map(drop)
+        self.save(LEASE, &lease.to_be_bytes(), will_exist, read).map(drop)
     }
 
     fn save(
         &mut self,
-        (kind, key): (u8, &[u8]),
+        kind: u8,
+        key: &[u8],
         will_exist: bool,
         read: impl Fn(Records<'_>) -> Result<Bytes, Error>,
     ) -> Result<usize, Error> {

@@ -75,7 +75,7 @@ impl Partition {
                 }
                 Read::Lease { lease: id, keys_from } => {
                     let lease = records.lease(*id)?.ok_or(Failure::LeaseNotFound)?;
-                    let page = |from| records.attached((*id, from), &mut Budget(PAGE_BYTES), |bytes| bytes + 64);
+                    let page = |from| records.attached(*id, from, &mut Budget(PAGE_BYTES), |bytes| bytes + 64);
                     let (keys, next) = keys_from.as_deref().map(page).transpose()?.unwrap_or_default();
                     let remaining_ms = lease.end_ms(keyspace, self.meta.leases_from_ms).saturating_sub(clock_ms);
                     Output::Lease { ttl_ms: lease.ttl_ms, remaining_ms: remaining_ms.min(lease.ttl_ms), keys, next }

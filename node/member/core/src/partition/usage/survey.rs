@@ -148,23 +148,23 @@ impl Survey {
         }
         let count = |filter: fn(&Part) -> bool| self.parts.iter().filter(|part| filter(part)).count();
         let (samples, forgetting) = (count(|part| part.is_sample), count(|part| part.forgotten.keys > 0));
-        let share = (samples, samples + count(|part| !part.is_complete()));
+        let large = samples + count(|part| !part.is_complete());
         let unread = self.parts.iter().filter_map(|part| part.next.as_ref()).min();
         let children = children.into_iter().map(|(name, mut sums)| {
             sums.is_cut |= unread.is_some_and(|unread| name > unread || unread.starts_with(name));
-            let mut figure = sums.figure(share);
+            let mut figure = sums.figure(samples, large);
             if sums.kept_by < forgetting {
                 figure.accuracy = figure.accuracy.max(Accuracy::Estimate);
             }
             (Some(name.clone()), figure)
         });
-        let direct = Some((None, direct.figure(share))).filter(|(_, figure)| figure.amount.keys > 0);
+        let direct = Some((None, direct.figure(samples, large))).filter(|(_, figure)| figure.amount.keys > 0);
         let mut entries: Vec<_> = direct.into_iter().chain(children).collect();
         entries.sort_by_key(|(_, figure)| Reverse(figure.amount.bytes));
         let has_rest = entries.len() > limit || forgetting > 0;
         entries.truncate(limit);
         let listed: Amount = entries.iter().map(|(_, figure)| figure.amount).sum();
-        let mut total = total.figure(share);
+        let mut total = total.figure(samples, large);
         total.amount = total.amount.at_least(listed);
         let accuracy = entries.iter().map(|(_, figure)| figure.accuracy).fold(total.accuracy, Ord::max);
         let mut rest = Figure { amount: total.amount, accuracy };
@@ -220,7 +220,7 @@ impl Sums {
     }
 
     /// `samples` of the `large` partitions were read completely.
-    fn figure(self, (samples, large): (usize, usize)) -> Figure {
+    fn figure(self, samples: usize, large: usize) -> Figure {
         if !self.is_cut || samples == 0 {
             return Figure {
                 amount: self.seen,
