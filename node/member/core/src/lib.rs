@@ -17,7 +17,7 @@
 //! # Invariants
 //!
 //! - `Cargo.toml` lists no crate that can do I/O, read a clock, draw random numbers or start threads. The only
-//!   exceptions are dependencies of raft-rs that are never called (see `Replica::reseed`).
+//!   exceptions are dependencies of raft-rs that are never called (see `replica::node::timeout`).
 
 pub mod bugs;
 pub mod changes;

@@ -6,7 +6,7 @@ use annulus_types::id::GroupId;
 
 use crate::lane::{Lane, Mode, mark};
 use crate::partition::check::COUNT_BYTES;
-use crate::replica::{Error, Inspected, Inspection, Purpose, Replica};
+use crate::replica::{Context, Error, Inspected, Inspection, Purpose, Replica};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -69,7 +69,7 @@ impl<S: State> Lane<S> {
             (map.filter(|map| map.wants_inspection(now, is_next_check)), inspections.first())
         {
             self.schedule.inspected_with_map = Some(first.group());
-            map.inspect(now, first.is_urgent(), &self.state)?;
+            map.inspect(&Context { now, state: &mut self.state, round: &mut self.round }, first.is_urgent())?;
             inspections.splice(..0, map.take_inspection());
         }
         Ok(inspections)
@@ -84,7 +84,7 @@ impl<S: State> Lane<S> {
             replica.forget_inspection();
             return Ok(());
         }
-        replica.inspected(now, inspected, &self.state, &mut self.round)?;
+        replica.inspected(&mut Context { now, state: &mut self.state, round: &mut self.round }, inspected)?;
         self.mark(group);
         Ok(())
     }

@@ -45,7 +45,7 @@ use crate::map::level::MemberLevels;
 use crate::map::report::REPORT_EVERY;
 use crate::message::{Body, PeerMessage};
 use crate::partition::{keyspace, txn};
-use crate::replica::{Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings};
+use crate::replica::{Caller, Context, Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings};
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
@@ -413,11 +413,13 @@ impl<S: State> Lane<S> {
             self.round.replies.push((request.id, Reply::Refused(Refusal::Busy)));
             return Ok(());
         }
+        let caller = Caller { request: request.id, deadline: request.deadline };
+        let cx = &mut Context { now, state: &mut self.state, round: &mut self.round };
         if let Operation::Watch(changes::Request::Changes(query)) = request.operation {
-            replica.request_changes(now, (request.id, request.deadline), query, &mut self.round);
+            replica.request_changes(cx, caller, query);
             return Ok(());
         }
-        replica.request(now, request, &self.state, &mut self.round)?;
+        replica.request(cx, caller, request.operation)?;
         self.mark(group);
         Ok(())
     }
@@ -455,7 +457,7 @@ impl<S: State> Lane<S> {
             }
             body => body,
         };
-        replica.step(now, from, body, &mut self.state, &mut self.round)?;
+        replica.step(&mut Context { now, state: &mut self.state, round: &mut self.round }, from, body)?;
         self.mark(group);
         Ok(())
     }
@@ -478,10 +480,7 @@ impl<S: State> Lane<S> {
         self.ticks += u64::from(ticks);
         let Self { replicas, round, dirty, is_dirty, state, .. } = self;
         for replica in replicas.iter_mut().flatten() {
-            replica.notice_damage(state);
-            replica.write_back_if_idle(state);
-            replica.trim_stored_log(state);
-            replica.tick(now, first, ticks, round);
+            replica.tick(&mut Context { now, state, round }, first, ticks);
             if replica.has_ready() || replica.is_moving() {
                 mark(dirty, is_dirty, replica.group());
             }
@@ -525,7 +524,7 @@ impl<S: State> Lane<S> {
                 if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut)
                     && self.mode != Mode::Paused
                 {
-                    replica.drain(now, number, &mut self.state, &mut self.round)?;
+                    replica.drain(&mut Context { now, state: &mut self.state, round: &mut self.round }, number)?;
                     self.schedule.has_inspections |= replica.has_inspection();
                 }
             }
@@ -589,12 +588,7 @@ impl<S: State> Lane<S> {
         let needs: Vec<usize> = replicas.iter().flatten().map(Replica::log_bytes_needed).collect();
         let share = settings.log_budget.share(needs.clone());
         let replicas = replicas.iter_mut().flatten().zip(needs);
-        replicas
-            .map(|(replica, need)| {
-                replica.record(state);
-                replica.base(share(need), state)
-            })
-            .collect()
+        replicas.map(|(replica, need)| replica.begin_checkpoint(share(need), state)).collect()
     }
 
     /// Sets the memory for the latest changes of all replicas, from which watches continue.

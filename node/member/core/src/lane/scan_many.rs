@@ -12,7 +12,7 @@ use annulus_types::key::Consistency;
 
 use crate::lane::Lane;
 use crate::partition::{MAX_PAGE_BYTES, MergedPage, Page, Scan, TxnReport};
-use crate::replica::Error;
+use crate::replica::{Context, Error};
 use crate::request::MAX_SCANNED_PARTITIONS;
 use crate::state::State;
 use crate::time::Instant;
@@ -39,7 +39,8 @@ impl<S: State> Lane<S> {
             let replica = self.replicas.get_mut(partition.group().0 as usize).and_then(Option::as_mut);
             let Some(replica) = replica.filter(|_| is_plain && read_bytes < MAX_READ_BYTES) else { continue };
             let end = merged.items.last().filter(|_| merged.more).map(|(key, _)| &key[..]);
-            match replica.scan_at_once(now, (scan, consistency), end, &self.state, &mut read_bytes)? {
+            let cx = Context { now, state: &mut self.state, round: &mut self.round };
+            match replica.scan_at_once(&cx, scan, consistency, end, &mut read_bytes)? {
                 Some(page) => {
                     *index = Some(replica.applied().index);
                     merge(&mut merged, page, scan.limit as usize);

@@ -6,7 +6,7 @@ use annulus_types::id::MemberId;
 
 use crate::lane::Lane;
 use crate::message::PeerMessage;
-use crate::replica::Error;
+use crate::replica::{Context, Error};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -28,8 +28,7 @@ impl<S: State> Lane<S> {
                 continue;
             }
             let replica = replicas[group.0 as usize].as_mut().expect("the replica was listed above");
-            replica.write_back(state);
-            if replica.take_chunks(now, to, state, &mut round.pace, &mut sends)? {
+            if replica.take_chunks(&mut Context { now, state, round }, to, &mut sends)? {
                 next_chunk = next_chunk.or(Some(purpose));
             }
         }

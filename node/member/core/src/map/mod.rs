@@ -11,7 +11,7 @@
 //! repeated. Every later map results from a [`Change`]. Only the map group's leader computes changes, so members of
 //! different releases cannot compute different maps.
 //!
-//! A [`Move`] adds, removes or replaces one voter of a group. The group's leader performs it (see `replica::configure`)
+//! A [`Move`] adds, removes or replaces one voter of a group. The group's leader performs it (see `replica::reconfiguration`)
 //! and reports its configuration. The planner records the result once the group has fenced off all older epochs.
 //!
 //! # Invariants

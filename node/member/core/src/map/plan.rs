@@ -143,7 +143,7 @@ fn under_way(map: &Map, group: GroupId, moving: &Move, reports: &Reports, now: I
                 step = Step::Recording;
             } else if !state.voters_outgoing.is_empty() {
                 step = Step::Switching;
-                // A leader removes itself like this only if it is the sole voter (see `replica::configure`).
+                // A leader removes itself like this only if it is the sole voter (see `replica::reconfiguration`).
                 wait = gate(GateKind::LeaderMoving, moving.remove).filter(|_| is_leader);
             } else if is(&state.learners, moving.add) {
                 (step, wait) = (Step::Copying, gate(GateKind::CatchingUp, moving.add));

@@ -1,8 +1,4 @@
-//! Disk usage of a group's members, as known to one replica.
-
-use std::collections::BTreeMap;
-
-use annulus_types::id::MemberId;
+//! The fill level of a disk, as members report it to each other.
 
 /// The fill level of a member's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -28,29 +24,5 @@ impl DiskState {
             2 => Self::Full,
             _ => Self::Enough,
         }
-    }
-}
-
-/// The disks of a group's members, as far as this replica knows.
-#[derive(Debug, Default)]
-pub(super) struct Disks {
-    pub(super) own: DiskState,
-    pub(super) own_free_bytes: u64,
-    /// States that the followers have reported in this leader's term.
-    pub(super) followers: BTreeMap<MemberId, DiskState>,
-}
-
-impl Disks {
-    pub(super) fn own(&self) -> DiskState {
-        self.own
-    }
-
-    /// Records the state that a follower reported.
-    pub(super) fn record(&mut self, from: MemberId, disk: DiskState) {
-        self.followers.insert(from, disk);
-    }
-
-    pub(super) fn forget_followers(&mut self) {
-        self.followers.clear();
     }
 }

@@ -1,200 +1,213 @@
-//! The end of a round: moves Raft's `Ready` into the round, and starts to [apply](super::apply) the committed entries.
+//! The end of a round: moves Raft's `Ready` into the round, applies the committed entries, and lets the parts act on them.
 
-use annulus_types::id::MemberId;
-use raft::eraftpb::{Message, MessageType};
-use raft::{Ready, StateRole};
+use annulus_types::id::{GroupId, MemberId};
+use raft::Ready;
+use raft::eraftpb::MessageType;
 
 use crate::bugs::{Bug, planted};
-use crate::group::LogPosition;
-use crate::id::GroupId;
 use crate::message::is_sendable;
 use crate::replica::Replica;
+use crate::replica::checks::repair;
 use crate::replica::error::Error;
-use crate::replica::round::{LeaderChange, Round};
-use crate::replica::write::GroupWrite;
-use crate::state::State;
-use crate::time::Instant;
+use crate::replica::records::machine::Applied;
+use crate::replica::round::{Context, LeaderChange};
+use crate::replica::waiting::Waiting;
+use crate::replica::write::{GroupWrite, Installed};
 
 impl Replica {
+    /// Whether `drain` has something to do.
+    pub fn has_ready(&self) -> bool {
+        self.node.has_ready()
+            || self.has_backlog()
+            || self.incoming_snapshot.has_staged()
+            || self.requests.has_ready()
+            || self.map_leader.commands_waiting() > 0
+            || self.records.must_stop()
+    }
+
     /// Adds all pending writes, messages and replies to round `number`.
-    pub fn drain(&mut self, now: Instant, number: u64, state: &mut dyn State, round: &mut Round) -> Result<(), Error> {
-        let mut write = GroupWrite::new(self.group);
-        std::mem::swap(&mut write.staged, &mut self.staged);
+    pub fn drain(&mut self, cx: &mut Context, number: u64) -> Result<(), Error> {
+        let mut write = GroupWrite { staged: self.incoming_snapshot.take_staged(), ..GroupWrite::new(self.group()) };
         let mut written = !write.staged.is_empty();
-        let (mut last_ready, first_send) = (None, round.sends.len());
-        self.backlog.begin_round();
-        self.accept_pending_transfer();
-        round.has_stored_entries_due |= self.has_stored_entries_due();
+        let (mut last_ready, first_send) = (None, cx.round.sends.len());
+        self.records.begin_round();
+        self.election.accept_pending_transfer(&mut self.node, &self.records);
+        cx.round.has_stored_entries_due |= self.node.has_stored_entries_due();
         loop {
-            self.send_proposals();
+            self.node.send_proposals();
             while self.node.has_ready() {
-                let mut ready = self.node.ready();
+                let mut ready = self.node.take_ready();
                 last_ready = Some(ready.number());
-                self.note_leadership(now, &ready, round);
-                for read in ready.take_read_states() {
-                    self.confirm_reads(&read.request_ctx, read.index);
-                }
-                written |= self.collect_write(now, &mut ready, &mut write, state, round)?;
-                self.collect_messages(now, &mut ready, written, round);
-                self.backlog.add(ready.committed_entries());
-                self.node.advance_append_async(ready);
-                self.apply(now, state, round)?;
+                self.note_leadership(cx, &ready);
+                self.requests.confirm_reads(&mut ready);
+                written |= self.collect_write(cx, &mut ready, &mut write)?;
+                self.collect_messages(cx, &mut ready, written);
+                self.records.add_committed(&ready);
+                self.node.advance(ready);
+                self.apply(cx)?;
             }
             // The backlog comes after the `Ready`, because that can have a snapshot which replaces it.
-            self.apply(now, state, round)?;
-            self.stop_if_damaged(now, state, round);
-            self.accept_pending_transfer();
-            // While the disk is behind, the background work of keyspaces continues only with each tick.
-            if !(round.is_disk_behind && self.has_keyspace_work()) {
-                self.propose_expiry(now);
-            }
-            self.reconfigure(now);
-            self.propose_map_change(now, round);
-            let resumed = self.resume_requests(now, state, round);
-            self.unless_damaged(resumed, state)?;
-            self.propose_finish_steps(now, round);
-            if !self.node.has_ready() && !self.health.must_stop {
+            self.apply(cx)?;
+            self.stop_if_damaged(cx);
+            self.continue_work(cx)?;
+            if !self.node.has_ready() && !self.records.must_stop() {
                 break;
             }
         }
-        self.keep_backlog(now, first_send, round);
-        self.respond_to_waiters(now, round);
-        self.send_keyspace_changes(now, state, round);
-        self.notify_watched_followers(round);
-        self.finish_write(number, write, written, last_ready, round);
+        self.records.end_round(cx, &self.node, first_send);
+        if self.records.has_backlog_for(cx.now, self.node.tick_interval()) {
+            // The leader would have given up the transfer by the time that this replica could accept it.
+            self.election.forget_pending_transfer();
+        }
+        self.watchers.end_round(cx, &self.node, &self.records);
+        self.node.finish_round(number, written.then_some(write), last_ready, cx.round);
         Ok(())
     }
 
-    /// Continues the waiting requests. After an error, each one still waits or has its reply.
-    fn resume_requests(&mut self, now: Instant, state: &dyn State, round: &mut Round) -> Result<(), Error> {
-        if self.health.must_stop {
-            return Ok(());
+    /// Lets each part continue the work that has waited for entries to be applied.
+    fn continue_work(&mut self, cx: &mut Context) -> Result<(), Error> {
+        let Self { node, records, leadership, .. } = self;
+        self.election.accept_pending_transfer(node, records);
+        // While the disk is behind, the background work of keyspaces continues only with each tick.
+        let waits_for_tick = cx.round.is_disk_behind && records.has_keyspace_work();
+        if !waits_for_tick && !self.requests.is_paused(cx.now) {
+            self.expiry.propose(node, records, cx.now);
         }
-        self.advance_reads(now, state, round)?;
-        self.leave_places(now, state)?;
-        self.resume_writes(now, state, round)?;
-        self.retry_blocked(now, state, round)
-    }
-
-    fn finish_write(
-        &mut self,
-        number: u64,
-        write: GroupWrite,
-        written: bool,
-        last_ready: Option<u64>,
-        round: &mut Round,
-    ) {
-        if written {
-            self.undurable = Some(number);
-            round.writes.push(write);
-            round.readies.push((self.group, last_ready));
-        } else if let (None, Some(ready)) = (self.undurable, last_ready) {
-            // Report the `Ready` as persisted although it had no writes. Otherwise Raft keeps a record of each one.
-            self.node.on_persist_ready(ready);
+        self.reconfiguration.advance(node, records, leadership, cx.now);
+        if let Some(Waiting { caller, content: position }) = self.map_leader.advance(cx, node, records, leadership) {
+            self.requests.wait_for_entry(cx.now, caller, position);
         }
+        let resumed = self.resume_requests(cx);
+        self.records.unless_damaged(resumed, cx.state)?;
+        self.requests.propose_finish_steps(cx, &mut self.node, &self.records);
+        Ok(())
     }
 
     /// Marks all rounds up to `number` as durable. `ready` is the number of Raft's last `Ready` in that round. Returns
     /// whether the replica needs a [`Self::drain`]. Usually it does not, because its entries are not committed yet.
     pub fn persisted(&mut self, number: u64, ready: Option<u64>) -> bool {
-        if number < self.created_in_round {
-            return false;
-        }
-        if self.undurable.is_some_and(|undurable| undurable <= number) {
-            self.undurable = None;
-        }
-        if let Some(ready) = ready {
-            self.node.on_persist_ready(ready);
-            self.reseed();
-        }
-        self.node.has_ready()
-            || self.election.pending_transfer.is_some()
-            || self.group == GroupId::MAP
-            || self.is_moving()
+        self.node.persisted(number, ready)
+            && (self.node.has_ready()
+                || self.election.has_pending_transfer()
+                || self.group() == GroupId::MAP
+                || self.is_moving())
     }
 
-    fn note_leadership(&mut self, now: Instant, ready: &Ready, round: &mut Round) {
-        let raft = &self.node.raft;
-        let led_term = if raft.state == StateRole::Leader { raft.term } else { 0 };
-        if led_term != self.led_term {
-            self.led_term = led_term;
-            self.leadership_changed(now);
-            self.start_leading_map(now, round);
-            if led_term > 0 && self.group != GroupId::MAP {
-                self.pending.lock_waits.begin_leading(now);
-                self.txns.recent.begin_leading(now, self.applied().index);
+    /// Resets all leader state after a change of term or role, and reports a new leader to the lane.
+    fn note_leadership(&mut self, cx: &mut Context, ready: &Ready) {
+        if self.leadership.update(&self.node, cx.now) {
+            self.outgoing_snapshots.clear();
+            self.checks.leadership_changed();
+            self.expiry.leadership_changed();
+            self.reconfiguration.leadership_changed();
+            // Include the time since the last contact with the previous leader.
+            self.records.set_clock(cx.now, self.records.clock_ms(cx.now));
+            self.map_leader.leadership_changed(cx, &self.node);
+            if self.leads() && self.group() != GroupId::MAP {
+                self.requests.begin_leading(&self.node, cx.now);
             }
         }
         if ready.ss().is_some() {
-            let term = self.term();
-            round.leaders.push(LeaderChange { group: self.group, leader: self.leader(), term });
+            cx.round.leaders.push(LeaderChange { group: self.group(), leader: self.leader(), term: self.term() });
         }
     }
 
     /// Moves the data to persist from `ready` to `write`. Returns whether there was any.
-    fn collect_write(
-        &mut self,
-        now: Instant,
-        ready: &mut Ready,
-        write: &mut GroupWrite,
-        state: &mut dyn State,
-        round: &mut Round,
-    ) -> Result<bool, Error> {
-        if let Some(hard_state) = ready.hs() {
-            self.node.mut_store().set_hard_state(hard_state.clone());
-        }
+    fn collect_write(&mut self, cx: &mut Context, ready: &mut Ready, write: &mut GroupWrite) -> Result<bool, Error> {
         if !ready.must_sync() {
             // A new commit index alone needs no write, because the leader resends it after a restart.
             return Ok(false);
         }
-        if !ready.snapshot().is_empty() {
-            let metadata = ready.snapshot().get_metadata();
-            let position = LogPosition { index: metadata.index, term: metadata.term };
-            let installed = self.install(now, position, metadata.get_conf_state().clone(), state, round)?;
-            round.map_changed |= self.group == GroupId::MAP;
+        if let Some(installed) = self.incoming_snapshot.accepted(&self.records, ready) {
+            self.install(cx, &installed)?;
+            cx.round.map_changed |= self.node.group() == GroupId::MAP;
             write.installed = Some(installed);
             // The snapshot replaces all earlier entries.
             write.entries.clear();
         }
-        if !planted(Bug::VoteNotPersisted) {
-            write.hard_state = Some(self.node.store().hard_state().clone());
-        }
-        let entries = ready.take_entries();
-        let appended = self.node.mut_store().append(entries.iter().cloned());
-        appended.expect("Raft appends contiguous entries");
-        if write.entries.is_empty() {
-            write.entries = entries;
-        } else {
-            write.entries.extend(entries);
-        }
+        self.node.append(ready, write);
         Ok(true)
     }
 
-    fn collect_messages(&mut self, now: Instant, ready: &mut Ready, written: bool, round: &mut Round) {
+    /// Makes the staged records the current state, after Raft has accepted the snapshot.
+    fn install(&mut self, cx: &mut Context, snapshot: &Installed) -> Result<(), Error> {
+        self.records.discard_table(cx.state);
+        // The damage can be from this round, so it may have no record yet.
+        self.stop_if_damaged(cx);
+        self.checks.snapshot_installed();
+        self.records.load_next_table(cx.state)?;
+        self.node.install(snapshot.position, snapshot.configuration.clone());
+        self.watchers.restart_history(&self.node);
+        self.requests.snapshot_installed(snapshot.position, cx.round);
+        Ok(())
+    }
+
+    fn collect_messages(&mut self, cx: &mut Context, ready: &mut Ready, written: bool) {
         for message in ready.take_messages() {
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                self.want_snapshot(now, &message, round);
+                self.outgoing_snapshots.queue(cx, MemberId::new(message.to).expect("Raft sends to members"));
             } else if is_sendable(message.get_msg_type()) {
-                let send = self.send(now, message);
-                round.sends.push(send);
+                let send = self.complete_message(cx.now, message);
+                cx.round.sends.push(send);
             }
         }
-        let gated = (written || self.undurable.is_some()) && !planted(Bug::AcknowledgeBeforeSync);
+        let gated = (written || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync);
         // Drop snapshot messages of a leader that stepped down in this round.
         for message in ready.take_persisted_messages().into_iter().filter(|m| is_sendable(m.get_msg_type())) {
-            let send = self.send(now, message);
-            if gated { round.gated.push(send) } else { round.sends.push(send) }
+            let send = self.complete_message(cx.now, message);
+            if gated { cx.round.gated.push(send) } else { cx.round.sends.push(send) }
         }
     }
 
-    /// Builds a Raft message locally, as if `from` had sent it. For example, Raft expects a chunked snapshot as a
-    /// single message.
-    pub(super) fn raft_message(&self, kind: MessageType, from: MemberId, term: u64) -> Message {
-        let mut message = Message::default();
-        message.set_msg_type(kind);
-        message.from = from.get();
-        message.to = self.settings.member.get();
-        message.term = term;
-        message
+    /// Applies the entries that this round has room for.
+    fn apply(&mut self, cx: &mut Context) -> Result<(), Error> {
+        let first_index = self.node.applied().index;
+        while self.records.can_apply_in_round(cx, &self.node) {
+            let applied = self.apply_next(cx);
+            self.records.unless_damaged(applied, cx.state)?;
+        }
+        if self.node.applied().index > first_index && !self.records.is_damaged() {
+            self.records.write_back_if_urgent(&self.node, cx.state);
+            self.node.report_applied();
+        }
+        Ok(())
+    }
+
+    fn apply_next(&mut self, cx: &mut Context) -> Result<(), Error> {
+        let Self { node, records, .. } = self;
+        let mut entry = records.apply_next(cx, node)?;
+        self.watchers.record_changes(node, records, &entry, cx.round);
+        match &mut entry.result {
+            Applied::Keyspace(applied) => {
+                cx.round.pace.record_write();
+                self.requests.add_pages(records, applied, cx.state);
+            }
+            Applied::Configure(configure) => self.reconfiguration.apply(node, *configure, cx.round)?,
+            Applied::Map(changed) => {
+                cx.round.map_changed |= changed.is_some();
+                self.map_leader.map_has_changed();
+            }
+            Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => cx.round.pace.record_write(),
+            Applied::Check(applied) => self.checks.entry_applied(cx, node, records, applied)?,
+            Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
+            Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}
+        }
+        self.requests.entry_applied(cx, node, records, &entry);
+        Ok(())
+    }
+
+    /// Records new damage, hands the leadership over, and replies to all waiting requests.
+    fn stop_if_damaged(&mut self, cx: &mut Context) {
+        if !self.records.must_stop() {
+            return;
+        }
+        self.records.stop(cx.state);
+        if let Some(message) = repair::resign(&mut self.node, &self.leadership) {
+            cx.round.gated.push(self.complete_message(cx.now, message));
+        }
+        self.abandon(cx.round);
+        self.outgoing_snapshots.clear();
+        self.checks.stop();
+        self.election.forget_pending_transfer();
     }
 }

@@ -2,7 +2,7 @@
 
 use annulus_types::id::GroupId;
 
-use crate::replica::log::Gap;
+use crate::replica::node::log::Gap;
 use crate::{codec, map, partition, state};
 
 /// A fatal error of a replica. It stops the lane.

@@ -13,10 +13,10 @@ use crate::group::{
     Configuration, LogPosition, Tombstone, is_valid_conf_state, read_configuration, read_configuration_without_epoch,
     read_position, read_tombstone, write_configuration, write_position, write_tombstone,
 };
-use crate::replica::damage::Damage;
 use crate::replica::error::Error;
-use crate::replica::log::{Gap, Log};
-use crate::replica::machine::Machine;
+use crate::replica::node::log::{Gap, Log};
+use crate::replica::records::damage::Damage;
+use crate::replica::records::machine::Machine;
 use crate::replica::write::{GroupWrite, Rebased};
 use crate::state::{State, TableId};
 
@@ -78,13 +78,13 @@ impl GroupRecord {
 /// The state of a replica during WAL replay.
 #[derive(Debug)]
 pub struct Recovering {
-    pub(super) group: GroupId,
-    pub(super) generation: u32,
-    pub(super) log: Log,
+    group: GroupId,
+    generation: u32,
+    log: Log,
     /// The replica was dropped, and nothing was written for it since.
     is_removed: bool,
     /// Whether this replica replaces a removed one and has no snapshot yet.
-    pub(super) is_recreated: bool,
+    is_recreated: bool,
 }
 
 impl Recovering {
@@ -98,6 +98,19 @@ impl Recovering {
         }
         let is_removed = record.tombstone.is_some();
         Self { group, generation: record.generation, log, is_removed, is_recreated: is_removed }
+    }
+
+    /// Continues from the table and the log of a replica that has stopped.
+    pub(super) fn from_log(table: TableId, log: Log) -> Self {
+        Self { group: table.group, generation: table.generation, log, is_removed: false, is_recreated: false }
+    }
+
+    pub(super) fn table(&self) -> TableId {
+        TableId { group: self.group, generation: self.generation }
+    }
+
+    pub(super) fn is_recreated(&self) -> bool {
+        self.is_recreated
     }
 
     /// Returns the group that is being restored.
@@ -186,7 +199,7 @@ impl Recovering {
             return Ok(());
         }
         self.check_continuous()?;
-        let table = TableId { group: self.group, generation: self.generation };
+        let table = self.table();
         let mut machine = Machine::load(state, table)?;
         for entry in self.log.unapplied().filter(|entry| !entry.data.is_empty()) {
             machine.apply(state, entry.index, entry.data.clone())?;

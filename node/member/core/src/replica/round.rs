@@ -1,4 +1,4 @@
-//! The output of one round of a lane's replicas.
+//! The context of a call to a replica, and the output of one round of a lane's replicas.
 
 use annulus_types::id::{GroupId, MemberId, RequestId};
 
@@ -8,6 +8,15 @@ use crate::phases::Hold;
 use crate::replica::pace::Pace;
 use crate::replica::write::GroupWrite;
 use crate::request::Reply;
+use crate::state::State;
+use crate::time::Instant;
+
+/// The time, the state and the output that a lane passes to a replica for one call.
+pub struct Context<'a> {
+    pub now: Instant,
+    pub state: &'a mut dyn State,
+    pub round: &'a mut Round,
+}
 
 /// Collects the messages, writes and replies of a round.
 #[derive(Debug, Default)]
@@ -38,13 +47,21 @@ pub struct Round {
     pub(crate) has_stored_entries_due: bool,
     /// Whether the overlay waits for a checkpoint.
     pub(crate) is_disk_behind: bool,
-    /// Size of the overlay from which entries wait in a backlog (see `apply`).
+    /// Size of the overlay from which entries wait in a backlog (see `records::backlog`).
     pub(crate) overlay_limit: usize,
     /// Whether a replica has ended the round with a backlog.
     pub(crate) has_backlog: bool,
 }
 
 impl Round {
+    pub(crate) fn reply(&mut self, request: RequestId, reply: Reply) {
+        self.replies.push((request, reply));
+    }
+
+    pub(crate) fn reply_to_all(&mut self, requests: impl IntoIterator<Item = RequestId>, reply: &Reply) {
+        self.replies.extend(requests.into_iter().map(|request| (request, reply.clone())));
+    }
+
     /// Makes room for the usual output of `groups` replicas. Messages are large, so growing lists would copy much.
     pub(crate) fn reserve(&mut self, groups: usize) {
         self.sends.reserve(2 * groups);

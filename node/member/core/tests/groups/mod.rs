@@ -1,5 +1,5 @@
 //! A model of a store's groups: the configuration changes and reports of each leader. It follows the map's
-//! documentation of a move, and is independent of `replica::configure`.
+//! documentation of a move, and is independent of `replica::reconfiguration`.
 
 #![allow(dead_code, reason = "each test uses some of it")]
 

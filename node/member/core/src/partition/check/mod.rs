@@ -1,4 +1,4 @@
-//! Checks of a partition: the replicated part. `replica/checks.rs` compares the replicas.
+//! Checks of a partition: the replicated part. `replica/checks/mod.rs` compares the replicas.
 //!
 //! ```text
 //!  Count … Count                    the tallies include more and more of the existing records

@@ -1,0 +1,78 @@
+//! Reads that a leader can't serve with its lease.
+
+use std::collections::VecDeque;
+
+use annulus_types::id::RequestId;
+
+use crate::replica::node::Node;
+use crate::replica::waiting::{Caller, WaitList, Waiting};
+use crate::request::Operation;
+use crate::time::Instant;
+
+/// Reads that use Raft's ReadIndex. They wait until a quorum confirms the leader and the read index is applied.
+#[derive(Debug, Default)]
+pub struct Reads {
+    /// Not yet submitted to Raft.
+    waiting: WaitList<Operation>,
+    /// Submitted batches, by batch number.
+    submitted: VecDeque<(u64, WaitList<Operation>)>,
+    /// Confirmed batches, each with its read index.
+    confirmed: VecDeque<(u64, WaitList<Operation>)>,
+    numbers: u64,
+}
+
+impl Reads {
+    /// Returns the number of pending reads.
+    pub fn len(&self) -> usize {
+        self.waiting.len() + self.submitted.iter().chain(&self.confirmed).map(|(_, reads)| reads.len()).sum::<usize>()
+    }
+
+    /// Returns whether any read is not yet submitted.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Adds a read to the next batch.
+    pub fn push(&mut self, caller: Caller, operation: Operation) {
+        self.waiting.push(caller, operation);
+    }
+
+    /// Submits the waiting reads to Raft as one batch.
+    pub fn submit(&mut self, node: &mut Node) {
+        // Raft drops ReadIndex requests until an entry of the current term is committed.
+        if self.has_waiting() && node.holds_own_term() {
+            self.numbers += 1;
+            self.submitted.push_back((self.numbers, std::mem::take(&mut self.waiting)));
+            node.read_index(self.numbers.to_be_bytes().to_vec());
+        }
+    }
+
+    /// Confirms all batches up to the number in `context` with the read index `index`.
+    pub fn confirm(&mut self, context: &[u8], index: u64) {
+        let Ok(number) = context.try_into().map(u64::from_be_bytes) else { return };
+        while let Some((_, reads)) = self.submitted.pop_front_if(|(submitted, _)| *submitted <= number) {
+            self.confirmed.push_back((index, reads));
+        }
+    }
+
+    /// Removes the confirmed reads whose read index is applied.
+    pub fn take_ready(&mut self, applied: u64) -> Vec<Waiting<Operation>> {
+        let mut ready = Vec::new();
+        while let Some((_, reads)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            ready.extend(reads);
+        }
+        ready
+    }
+
+    /// Removes all reads, because the replica no longer leads.
+    pub fn drain(&mut self) -> impl Iterator<Item = RequestId> {
+        let batches = self.submitted.drain(..).chain(self.confirmed.drain(..)).flat_map(|(_, reads)| reads);
+        std::mem::take(&mut self.waiting).into_iter().chain(batches).map(|read| read.caller.request)
+    }
+
+    /// Removes the reads whose deadline has passed.
+    pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
+        let batches = self.submitted.iter_mut().chain(&mut self.confirmed).map(|(_, reads)| reads);
+        std::iter::once(&mut self.waiting).chain(batches).flat_map(|reads| reads.expired(now)).collect()
+    }
+}

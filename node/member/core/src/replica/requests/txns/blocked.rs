@@ -1,0 +1,190 @@
+//! Requests that are blocked by an open transaction. When it ends, the leader processes them like new requests.
+//!
+//! Each request waits for one key or lock. When it is released, reads of one key and scans come first, then prepares that hold keys in
+//! other partitions (the oldest transaction first), then all others in their order of arrival. This stops when one of them holds the key.
+//!
+//! There are no deadlocks: a prepare that holds keys elsewhere waits only for younger transactions, and a patient prepare holds nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use annulus_types::id::RequestId;
+use annulus_types::key::Key;
+
+use crate::changes::{self, Space};
+use crate::partition::Partition;
+use crate::partition::txn::{Blocker, Command, Outcome, Prepare, Resource};
+use crate::replica::requests::txns::proposed_holds::ProposedHolds;
+use crate::replica::waiting::{Caller, Waiting};
+use crate::request::Operation;
+use crate::time::Instant;
+
+/// Maximum number of blocked requests of a group.
+pub const MAX_BLOCKED: usize = 2048;
+
+/// Whether an open or proposed transaction blocks a request.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Conflict {
+    /// Nothing blocks it.
+    Free,
+    /// It waits until this key or lock is released.
+    Blocked(Resource),
+    /// It must not wait, and gets this response.
+    Yields(Outcome),
+}
+
+impl Conflict {
+    fn until_free(resource: Option<Resource>) -> Self {
+        resource.map_or(Self::Free, Self::Blocked)
+    }
+}
+
+/// Whether an open or proposed transaction blocks this operation.
+pub fn conflict_of(partition: &Partition, proposed: &ProposedHolds, operation: &Operation) -> Conflict {
+    match operation {
+        Operation::Write(write) if proposed.has(&write.key) => {
+            Conflict::Blocked(Resource::Key(write.key.bytes().clone()))
+        }
+        Operation::Write(write) => Conflict::until_free(partition.blocks_write(write)),
+        Operation::Get { key, .. } => {
+            Conflict::until_free(partition.hides(key).map(|_| Resource::Key(key.bytes().clone())))
+        }
+        Operation::GetMany { keys, .. } => {
+            // The values would change soon, and the snapshot or the coordinator would have to read them again.
+            let is_hidden = |key: &&Key| proposed.has_exclusively(key) || partition.hides(key).is_some();
+            Conflict::until_free(keys.iter().find(is_hidden).map(|key| Resource::Key(key.bytes().clone())))
+        }
+        Operation::Scan { scan, .. } => {
+            // During a pause no new transactions are proposed, so this wait is bounded.
+            let is_pause = scan.txns.is_some_and(|query| query.pause_us > 0);
+            let proposed = || if is_pause { proposed.writes_under(&scan.prefix) } else { None };
+            Conflict::until_free(partition.hides_any(&scan.prefix).or_else(proposed))
+        }
+        // A reset shows a single key as a get does. Under a prefix, transactions may never pause, so it does not wait there.
+        Operation::Watch(changes::Request::Current(query)) => {
+            let exact = query.filter.selectors().iter().filter(|one| one.is_exact && one.name.space == Space::Keys);
+            let mut keys = exact.filter_map(|one| Key::new(one.name.bytes.clone()).ok());
+            let hidden = keys.find(|key| partition.hides(key).is_some());
+            Conflict::until_free(hidden.map(|key| Resource::Key(key.bytes().clone())))
+        }
+        Operation::Txn(Command::Alone(alone)) => {
+            let held = partition.blocks_part(&alone.part, 0).or_else(|| proposed.blocker_of(&alone.part, 0));
+            Conflict::until_free(held.map(|blocker| blocker.thing))
+        }
+        Operation::Txn(Command::Prepare(prepare)) => {
+            let held = partition.blocks_part(&prepare.part, prepare.priority);
+            conflict_of_prepare(prepare, held.or_else(|| proposed.blocker_of(&prepare.part, prepare.priority)))
+        }
+        _ => Conflict::Free,
+    }
+}
+
+fn conflict_of_prepare(prepare: &Prepare, blocker: Option<Blocker>) -> Conflict {
+    match blocker {
+        // The same transaction: a repeated request, or a new attempt that replaces an earlier one. The state machine rejects a prepare
+        // of another coordinator.
+        Some(Blocker { by, .. }) if by.id.name == prepare.id.name => Conflict::Free,
+        Some(Blocker { thing: resource, waits, .. }) if waits || prepare.is_patient => Conflict::Blocked(resource),
+        Some(Blocker { by, .. }) => Conflict::Yields(Outcome::Blocked { by, waits: false }),
+        None => Conflict::Free,
+    }
+}
+
+/// Order of the requests that wait for the same key or lock; the lowest is first.
+type Rank = (u8, u64, u64);
+
+/// Blocked requests of a group.
+#[derive(Debug, Default)]
+pub struct BlockedRequests {
+    /// By order of arrival.
+    requests: BTreeMap<u64, (Waiting<Operation>, Resource, Rank)>,
+    /// Requests by the key or lock that they wait for.
+    waiting: BTreeMap<Resource, BTreeSet<Rank>>,
+    /// Released keys and locks that requests wait for.
+    due: BTreeSet<Resource>,
+    arrived: u64,
+}
+
+fn rank_of(operation: &Operation, number: u64) -> Rank {
+    match operation {
+        Operation::Txn(Command::Prepare(prepare)) if !prepare.is_patient => (1, prepare.priority, number),
+        // These keep their order, so that a read after a write returns the new value.
+        Operation::Write(_) | Operation::Txn(_) | Operation::GetMany { .. } => (2, number, number),
+        _ => (0, number, number),
+    }
+}
+
+impl BlockedRequests {
+    /// Number of requests.
+    pub fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Whether the maximum is reached.
+    pub fn is_full(&self) -> bool {
+        self.requests.len() >= MAX_BLOCKED
+    }
+
+    /// Adds a request that waits for this key or lock.
+    pub fn push(&mut self, caller: Caller, operation: Operation, resource: Resource) {
+        self.arrived += 1;
+        let rank = rank_of(&operation, self.arrived);
+        self.waiting.entry(resource.clone()).or_default().insert(rank);
+        self.requests.insert(self.arrived, (Waiting { caller, content: operation }, resource, rank));
+    }
+
+    /// Marks the requests that wait for these keys and locks for a retry.
+    pub fn released<'a>(&mut self, resources: impl IntoIterator<Item = &'a Resource>) {
+        if !self.requests.is_empty() {
+            self.due.extend(resources.into_iter().filter(|resource| self.waiting.contains_key(*resource)).cloned());
+        }
+    }
+
+    /// The next released key or lock, and the numbers of the requests that wait for it, in their order. The requests stay until
+    /// [`BlockedRequests::take`].
+    pub fn next_due(&mut self) -> Option<(Resource, Vec<u64>)> {
+        let resource = self.due.pop_first()?;
+        let turns =
+            self.waiting.get(&resource).map_or_else(Vec::new, |ranks| ranks.iter().map(|rank| rank.2).collect());
+        Some((resource, turns))
+    }
+
+    /// Numbers of the requests that wait for one of these.
+    pub fn waiting_for(&self, resources: &[Resource]) -> Vec<u64> {
+        resources.iter().filter_map(|resource| self.waiting.get(resource)).flatten().map(|rank| rank.2).collect()
+    }
+
+    /// The operation of a request.
+    pub fn operation(&self, number: u64) -> Option<&Operation> {
+        self.requests.get(&number).map(|(request, ..)| &request.content)
+    }
+
+    /// Removes a request, if it still waits.
+    pub fn take(&mut self, number: u64) -> Option<Waiting<Operation>> {
+        let (request, resource, rank) = self.requests.remove(&number)?;
+        self.leave(&resource, rank);
+        Some(request)
+    }
+
+    fn leave(&mut self, resource: &Resource, rank: Rank) {
+        if let Some(ranks) = self.waiting.get_mut(resource) {
+            ranks.remove(&rank);
+            if ranks.is_empty() {
+                self.waiting.remove(resource);
+            }
+        }
+    }
+
+    /// Removes all requests.
+    pub fn drain(&mut self) -> Vec<RequestId> {
+        self.waiting.clear();
+        self.due.clear();
+        std::mem::take(&mut self.requests).into_values().map(|(request, ..)| request.caller.request).collect()
+    }
+
+    /// Removes requests whose deadline has passed.
+    pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
+        let late = self.requests.iter().filter(|(_, (request, ..))| request.caller.deadline <= now);
+        let late: Vec<u64> = late.map(|(number, _)| *number).collect();
+        late.into_iter().filter_map(|number| self.take(number)).map(|request| request.caller.request).collect()
+    }
+}

@@ -1,0 +1,300 @@
+//! A leader's in-memory state for transactions. It is not replicated, and is lost with the leadership.
+//!
+//! The parameter `may_read` returns whether the leader can serve linearizable reads now.
+
+mod blocked;
+pub mod finish_queue;
+mod proposed_holds;
+mod recent;
+mod scan_pauses;
+
+use annulus_types::id::RequestId;
+
+use crate::partition::{Command, Partition, Rules, Scan, TxnReport, txn};
+use crate::phases::Hold;
+use crate::replica::error::Error;
+use crate::replica::node::Node;
+use crate::replica::records::machine::Applied;
+use crate::replica::records::{AppliedEntry, Records};
+use crate::replica::requests::admission::Admission;
+use crate::replica::requests::txns::blocked::{BlockedRequests, Conflict, conflict_of};
+use crate::replica::requests::txns::finish_queue::{FinishQueue, Share};
+use crate::replica::requests::txns::proposed_holds::ProposedHolds;
+use crate::replica::requests::txns::recent::RecentTxns;
+use crate::replica::requests::txns::scan_pauses::ScanPauses;
+use crate::replica::round::{Context, Round};
+use crate::replica::waiting::{Caller, Waiting};
+use crate::request::{Operation, Refusal, Reply};
+use crate::time::Instant;
+
+/// Size up to which a command takes steps. A shared entry must stay far below the size limit of a message.
+const MAX_COMMAND_BYTES: usize = 64 * 1024;
+/// More steps than this get their own entry.
+const MAX_SHARED_STEPS: usize = 64;
+/// Maximum number of abandoned transactions reported per tick.
+const MAX_ABANDONED: usize = 64;
+
+/// Queues of a partition's transactions.
+#[derive(Debug, Default)]
+pub struct Transactions {
+    /// Requests that wait for an open transaction.
+    blocked: BlockedRequests,
+    /// Keys and locks that proposed transactions will hold.
+    proposed_holds: ProposedHolds,
+    /// Steps that finish transactions and wait to be proposed together.
+    finish_queue: FinishQueue,
+    /// Recently prepared and ended transactions.
+    recent: RecentTxns,
+    /// Pauses that listings have requested.
+    scan_pauses: ScanPauses,
+}
+
+/// Requests that transactions block.
+impl Transactions {
+    /// Decides whether a request can be served despite the open transactions and the pauses of listings.
+    pub fn admit(
+        &mut self,
+        cx: &Context,
+        node: &Node,
+        partition: &Partition,
+        operation: &Operation,
+        may_read: impl Fn() -> bool,
+    ) -> Result<Admission, Error> {
+        if let Some(outcome) = self.immediate_failure(cx, partition, operation, may_read)? {
+            return Ok(Admission::Reply(Reply::Txn(outcome.at_level(node.format_level()))));
+        }
+        match operation {
+            Operation::ReadTxn { .. } => self.finish_queue.mark_due(),
+            Operation::Scan { scan, .. } => self.scan_pauses.follow(cx.now, scan),
+            _ => {}
+        }
+        if let Some(outcome) = self.rejected_by_pause(cx, partition, operation)? {
+            return Ok(Admission::Reply(Reply::Txn(outcome)));
+        }
+        let reply = match conflict_of(partition, &self.proposed_holds, operation) {
+            Conflict::Free => return Ok(Admission::Serve),
+            Conflict::Blocked(_) if self.blocked.is_full() => Reply::Refused(Refusal::Busy),
+            Conflict::Blocked(resource) => return Ok(Admission::WaitForRelease(resource)),
+            Conflict::Yields(outcome) => Reply::Txn(outcome),
+        };
+        self.finish_queue.mark_due();
+        Ok(Admission::Reply(reply))
+    }
+
+    /// Returns the outcome if the leader can report a failed condition without a log entry. This requires a lease, and a new
+    /// transaction that has no fence and would leave no record.
+    fn immediate_failure(
+        &self,
+        cx: &Context,
+        partition: &Partition,
+        operation: &Operation,
+        may_read: impl Fn() -> bool,
+    ) -> Result<Option<txn::Outcome>, Error> {
+        let (id, part, is_alone) = match operation {
+            Operation::Txn(txn::Command::Prepare(prepare)) if prepare.fails_fast() => {
+                (&prepare.id, &prepare.part, false)
+            }
+            Operation::Txn(txn::Command::Alone(alone)) if alone.fails_fast() => (&alone.id, &alone.part, true),
+            _ => return Ok(None),
+        };
+        // A stale fence takes precedence over a failed condition.
+        if part.fence.is_some() || !may_read() {
+            return Ok(None);
+        }
+        let failed = partition.certain_failures(cx.state, part, |id| self.finish_queue.commits(id))?;
+        if failed.is_empty() || partition.knows_attempt(cx.state, id)? {
+            return Ok(None);
+        }
+        Ok(Some(match is_alone {
+            true => txn::Outcome::Done { decision: txn::Decision::Otherwise, results: Vec::new(), failed },
+            false => txn::Outcome::ConditionFailed(failed),
+        }))
+    }
+
+    /// The response to a prepare that a listing has paused. A transaction that is known here gets its outcome instead.
+    fn rejected_by_pause(
+        &self,
+        cx: &Context,
+        partition: &Partition,
+        operation: &Operation,
+    ) -> Result<Option<txn::Outcome>, Error> {
+        let Operation::Txn(txn::Command::Prepare(prepare)) = operation else { return Ok(None) };
+        let (id, anchor) = (&prepare.id, prepare.anchor);
+        let is_known = || -> Result<bool, Error> {
+            if partition.knows_attempt(cx.state, id)? || self.proposed_holds.knows(&id.name) {
+                return Ok(true);
+            }
+            // Aborted attempts do not count, because the transaction can be retried.
+            let is_aborted = |known: &txn::Known| {
+                matches!(known, txn::Known::Finished(txn::Finished { decision: txn::Decision::Abort, .. }))
+            };
+            Ok(!partition.known_of(cx.state, &id.name, 0)?.iter().all(is_aborted))
+        };
+        if !self.scan_pauses.reject(cx.now, prepare) || is_known()? {
+            return Ok(None);
+        }
+        // No other transaction is involved, so report this one as the blocker.
+        Ok(Some(txn::Outcome::Blocked { by: txn::Pointer { id: id.clone(), anchor }, waits: false }))
+    }
+
+    /// Returns the key or lock that a read must wait for.
+    pub fn blocker_of(&self, records: &Records, read: &Operation) -> Option<txn::Resource> {
+        match conflict_of(records.partition()?, &self.proposed_holds, read) {
+            Conflict::Blocked(resource) => Some(resource),
+            Conflict::Free | Conflict::Yields(_) => None,
+        }
+    }
+
+    /// Keeps a request until this key or lock is released.
+    pub fn block(&mut self, caller: Caller, operation: Operation, resource: txn::Resource, round: &mut Round) {
+        self.finish_queue.mark_due();
+        round.holds.push((caller.request, Hold::Started));
+        self.blocked.push(caller, operation, resource);
+    }
+
+    /// Returns the next released key or lock, and the numbers of the requests that wait for it, in their order.
+    pub fn next_released(&mut self) -> Option<(txn::Resource, Vec<u64>)> {
+        self.blocked.next_due()
+    }
+
+    /// Removes a blocked request if it can continue. `released` is the hold that it waits for, if that has ended. Once a new
+    /// prepare has claimed the hold, the request keeps waiting, unless its conditions are certain to fail.
+    pub fn unblock(
+        &mut self,
+        cx: &mut Context,
+        records: &Records,
+        number: u64,
+        released: Option<&txn::Resource>,
+        may_read: impl Fn() -> bool,
+    ) -> Result<Option<Waiting<Operation>>, Error> {
+        let Some((partition, operation)) = records.partition().zip(self.blocked.operation(number)) else {
+            return Ok(None);
+        };
+        let is_free = released.is_some_and(|resource| !self.proposed_holds.takes(resource));
+        if !is_free && self.immediate_failure(cx, partition, operation, may_read)?.is_none() {
+            return Ok(None);
+        }
+        Ok(self.blocked.take(number).inspect(|request| cx.round.holds.push((request.caller.request, Hold::Ended))))
+    }
+
+    /// Number of blocked requests.
+    pub fn blocked_requests(&self) -> usize {
+        self.blocked.len()
+    }
+
+    /// Number of requests that wait for one of these keys and locks.
+    pub fn blocked_by(&self, resources: &[txn::Resource]) -> usize {
+        self.blocked.waiting_for(resources).len()
+    }
+
+    /// Removes the blocked requests whose deadline has passed.
+    pub fn expired_blocked(&mut self, now: Instant) -> Vec<RequestId> {
+        self.blocked.expired(now)
+    }
+}
+
+/// Steps that finish transactions.
+impl Transactions {
+    /// Collects the steps of a request. Returns the numbers of the requests that their transactions block.
+    pub fn queue_steps(&mut self, records: &Records, caller: Caller, steps: Vec<txn::FinishStep>) -> Vec<u64> {
+        let mut resources = Vec::new();
+        if let Some(partition) = records.partition().filter(|_| self.blocked.len() > 0) {
+            resources.extend(steps.iter().flat_map(|step| partition.resources_of(step.id())).cloned());
+        }
+        self.finish_queue.push(caller, steps);
+        self.blocked.waiting_for(&resources)
+    }
+
+    /// Ends the delay of the collected steps.
+    pub fn mark_steps_due(&mut self) {
+        self.finish_queue.mark_due();
+    }
+
+    /// Whether steps can be proposed now.
+    pub fn has_steps_due(&self) -> bool {
+        self.finish_queue.is_due()
+    }
+
+    /// Whether the entry of this command can take the collected steps.
+    pub fn can_share_entry(&self, node: &Node, command: &Command) -> bool {
+        (1..=MAX_SHARED_STEPS).contains(&self.finish_queue.steps())
+            && Rules::at_level(node.format_level()) >= Rules::Third
+            && command.can_take_steps()
+            && command.payload_bytes() <= MAX_COMMAND_BYTES
+    }
+
+    /// Removes the steps for one entry. Also returns their requests.
+    pub fn take_steps(&mut self) -> (Vec<txn::FinishStep>, Vec<Waiting<Share>>) {
+        self.finish_queue.due()
+    }
+
+    /// Number of requests whose steps are not proposed yet.
+    pub fn finishing_requests(&self) -> usize {
+        self.finish_queue.len()
+    }
+
+    /// Removes the steps of requests whose deadline has passed.
+    pub fn expired_steps(&mut self, now: Instant) -> Vec<RequestId> {
+        self.finish_queue.expired(now)
+    }
+}
+
+/// The log and the leadership.
+impl Transactions {
+    /// Starts to record transactions for listings.
+    pub fn begin_leading(&mut self, node: &Node, now: Instant) {
+        self.recent.begin_leading(now, node.applied().index);
+    }
+
+    /// Records the holds of a command that was proposed at `index`.
+    pub fn proposed(&mut self, index: u64, command: &Command) {
+        if let Command::Txn(txn::Command::Prepare(prepare)) = command.without_steps() {
+            self.proposed_holds.add(index, prepare);
+        }
+    }
+
+    /// Marks the requests that the entry has unblocked for a retry, and records its transactions for listings.
+    pub fn entry_applied(&mut self, node: &Node, records: &Records, now: Instant, entry: &AppliedEntry) {
+        let index = entry.position.index;
+        let claimed = self.proposed_holds.applied(index);
+        if let Some(partition) = records.partition() {
+            self.blocked.released(claimed.iter().filter(|resource| !partition.holds_exclusively(resource)));
+        }
+        let of_command = if let Applied::Txn(applied) = &entry.result { Some(applied) } else { None };
+        for txn::Applied { released, written, .. } in of_command.into_iter().chain(&entry.steps) {
+            self.blocked.released(released);
+            if node.leads() {
+                self.recent.add_ended(now, released);
+                self.recent.add_prepared(now, index, written);
+            }
+        }
+    }
+
+    /// Returns the recent transactions on the keys of a scan, if it asks for them.
+    pub fn report(&self, node: &Node, now: Instant, scan: &Scan) -> Option<TxnReport> {
+        scan.txns.map(|query| self.recent.report(now, node.applied().index, scan, query))
+    }
+
+    /// Forgets the proposed holds, because the replica does not lead.
+    pub fn forget_proposed(&mut self) {
+        self.proposed_holds.clear();
+    }
+
+    /// Removes all requests.
+    pub fn drain(&mut self) -> impl Iterator<Item = RequestId> {
+        self.blocked.drain().into_iter().chain(self.finish_queue.drain())
+    }
+}
+
+/// Reports transactions that are open for longer than [`txn::ABANDONED_AFTER_MS`].
+pub fn find_abandoned(cx: &mut Context, node: &Node, records: &Records) {
+    let Some(partition) = records.partition() else { return };
+    // After a leader change, give coordinators the same time to find the new leader.
+    let has_led_ms = records.clock_age(cx.now).as_millis();
+    let is_new = has_led_ms < u128::from(txn::ABANDONED_AFTER_MS);
+    if partition.open_count() == 0 || !node.leads() || !node.holds_own_term() || is_new {
+        return;
+    }
+    let found = partition.abandoned_txns(records.clock_ms(cx.now), txn::ABANDONED_AFTER_MS).take(MAX_ABANDONED);
+    cx.round.abandoned.extend(found.map(|pointer| (node.group(), pointer)));
+}
