@@ -19,21 +19,22 @@ use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
-use super::caller::Caller;
-use super::check;
-use super::edge::Edge;
-use super::fence::Claim;
-use super::gate::{Gate, Rejected};
-use super::headers::Headers;
+use super::admin::{bootstrap, check, evict, history, keyspaces, members, plan, policy, recovery};
+use super::admission::caller::Caller;
+use super::admission::gate::{Gate, Rejected};
+use super::admission::visit::{Target, Visit};
+use super::info::{console, openapi, probes, ring};
 use super::insight::metrics::InsightMetrics;
-use super::port::Port;
-use super::resources::{Resources, SERVER};
-use super::visit::{Target, Visit};
-use super::watch::cors;
-use super::{
-    admin, backup, console, delete_prefix, etcd, evict, history, insight, keyspaces, kv, lock, lock_view, members,
-    openapi, plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
-};
+use super::keys::{delete_prefix, kv, scan, touch};
+use super::locks::fence::Claim;
+use super::locks::{self, lock, renewals};
+use super::protocol::headers::Headers;
+use super::protocol::query;
+use super::state::edge::Edge;
+use super::state::port::Port;
+use super::state::resources::{Resources, SERVER};
+use super::watch::{self, cors};
+use super::{backup, etcd, insight, txn};
 use crate::metrics::Metrics;
 use crate::router::{Router, timing};
 use crate::security::audit::Event;
@@ -252,11 +253,11 @@ impl<R: Router + 'static> Edge<R> {
             Route::List => scan::handle(self, visit, parts).await,
             Route::Touch => touch::post(self, visit, parts, headers, (body, exchange)).await,
             Route::Lock | Route::LockRenew => lock::handle(self, visit, route, parts, headers, body).await,
-            Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
+            Route::Locks => locks::view::list(self, caller, parts.uri.query()).await,
             Route::Renewals => renewals::post(self, visit, event, parts, headers, (body, exchange)).await,
             Route::NewTxn => txn::post(self, visit, parts, headers, (body, exchange)).await,
-            Route::Txn => txn_view::get(self, caller, parts).await,
-            Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,
+            Route::Txn => txn::view::get(self, caller, parts).await,
+            Route::Txns => txn::view::list(self, caller, parts.uri.query()).await,
             Route::Moments
             | Route::Moment
             | Route::AdminMoments
@@ -279,7 +280,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::Console | Route::ConsoleFile => {
                 console::handle(self.resources.limits.console, route, parts.uri.path())
             }
-            Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,
+            Route::AdminBootstrap => bootstrap::post(self, parts, body).await,
             Route::AdminMembers => members::put(self, parts, headers, body).await,
             Route::AdminMember => members::remove(self, parts, headers).await,
             Route::AdminDrain => members::drain(self, parts, headers).await,
@@ -310,7 +311,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::Ready => probes::ready(self, caller),
             Route::Metrics => probes::metrics(self),
             Route::OpenApi => Ok(openapi::handle()),
-            Route::AdminStatus => Ok(admin::status(self)),
+            Route::AdminStatus => Ok(bootstrap::status(self)),
             _ => Ok(probes::health()),
         }
     }

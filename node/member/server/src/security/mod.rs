@@ -1,7 +1,7 @@
 //! The security state of a member: its certificates, and the policy in effect.
 //!
 //! ```text
-//!  initial settings ─▶ file `policy` ─▶ map group (follow.rs) ─▶ InEffect ─▶ http::gate, peers
+//!  initial settings ─▶ file `policy` ─▶ map group (follow.rs) ─▶ InEffect ─▶ http::admission, peers
 //! ```
 //!
 //! After a member starts, clients wait until it has the current policy. If the map group does not respond, the member
@@ -12,7 +12,7 @@
 //! - No member goes back to a lower version of the policy, not even in a recovery.
 //! - No member with a certificate serves clients before it knows whether there is a policy.
 //!
-//! `steps`, `http::gate` and `http::caller` have the invariants of TLS steps, tokens and rights.
+//! `steps` and `http::admission` have the invariants of TLS steps, tokens and rights.
 
 pub(crate) mod audit;
 pub(crate) mod document;

@@ -23,10 +23,10 @@ use tokio::time::Instant;
 
 use super::records::{page_with_start, read_start};
 use super::shared::{MAX_VERSION, number, problem_of, read_json, submit_when_ready, version_base_above};
-use crate::http::all_partitions::deadline;
-use crate::http::edge::Edge;
-use crate::http::json::respond;
-use crate::http::query;
+use crate::http::admin::all_partitions::deadline;
+use crate::http::protocol::json::respond;
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 const GONE: &str =

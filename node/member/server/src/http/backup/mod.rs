@@ -17,8 +17,8 @@ use http::Method;
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::edge::Edge;
-use super::moment_reads::parse_id;
+use super::reads::moment_reads::parse_id;
+use super::state::edge::Edge;
 use crate::router::Router;
 
 /// Handles a request to one of these routes.

@@ -17,11 +17,11 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::shared::{fractional_ms, leader_addresses, problem_of, read_json};
-use crate::http::all_partitions::{deadline, to_all};
-use crate::http::edge::Edge;
-use crate::http::failure;
-use crate::http::json::respond;
-use crate::http::port::Port;
+use crate::http::admin::all_partitions::{deadline, to_all};
+use crate::http::protocol::failure;
+use crate::http::protocol::json::respond;
+use crate::http::state::edge::Edge;
+use crate::http::state::port::Port;
 use crate::router::Router;
 
 /// Clients get no moment if the store has this many. Each one costs writes and disk space.

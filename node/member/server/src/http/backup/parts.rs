@@ -24,10 +24,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::records::{self, existing_partition};
-use crate::http::edge::Edge;
-use crate::http::json::{from_json, respond};
-use crate::http::moment_reads::parse_id;
-use crate::http::query;
+use crate::http::protocol::json::{from_json, respond};
+use crate::http::protocol::query;
+use crate::http::reads::moment_reads::parse_id;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Nice value of the thread that writes. Clients go first.

@@ -22,10 +22,11 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
 use super::shared::problem_of;
-use crate::http::deadline::time_left;
-use crate::http::edge::Edge;
-use crate::http::moment_reads::parse_id;
-use crate::http::{keyspaces, query};
+use crate::http::admin::keyspaces;
+use crate::http::protocol::deadline::time_left;
+use crate::http::protocol::query;
+use crate::http::reads::moment_reads::parse_id;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Maximum size of the start of a page of keyspaces, which has a key in base64.

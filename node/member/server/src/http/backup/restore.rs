@@ -27,10 +27,10 @@ use super::keyspace_loads;
 use super::shared::{
     MAX_VERSION, leader_addresses, number, problem_of, read_json, submit_when_ready, version_base_above,
 };
-use crate::http::all_partitions::{deadline, to_all};
-use crate::http::edge::Edge;
-use crate::http::json::respond;
-use crate::http::query;
+use crate::http::admin::all_partitions::{deadline, to_all};
+use crate::http::protocol::json::respond;
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// The status of each partition.

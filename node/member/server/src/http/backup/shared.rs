@@ -11,10 +11,10 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use crate::http::deadline::time_left;
-use crate::http::edge::Edge;
-use crate::http::json::from_json;
-use crate::http::{failure, query};
+use crate::http::protocol::deadline::time_left;
+use crate::http::protocol::json::from_json;
+use crate::http::protocol::{failure, query};
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Maximum size of a small JSON body.

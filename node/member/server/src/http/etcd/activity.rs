@@ -10,8 +10,8 @@ use annulus_etcd::{Code, Status};
 use bytes::Bytes;
 
 use crate::activity::top::List;
-use crate::http::audited::Audited;
-use crate::http::visit::{Access, Visit};
+use crate::http::admission::audited::Audited;
+use crate::http::admission::visit::{Access, Visit};
 
 /// A transaction that has no outcome yet.
 pub(super) struct Running<'a> {

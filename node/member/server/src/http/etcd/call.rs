@@ -21,11 +21,11 @@ use twox_hash::XxHash3_64;
 
 use super::credentials::Credentials;
 use super::errors;
-use crate::http::caller::KeyspaceAccess;
-use crate::http::deadline::time_left;
-use crate::http::edge::Edge;
-use crate::http::gate::Gate;
-use crate::http::visit::Visit;
+use crate::http::admission::caller::KeyspaceAccess;
+use crate::http::admission::gate::Gate;
+use crate::http::admission::visit::Visit;
+use crate::http::protocol::deadline::time_left;
+use crate::http::state::edge::Edge;
 use crate::router::{Leadership, Router};
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");

@@ -16,7 +16,7 @@ use http::request::Parts;
 
 use super::call::{Call, success};
 use super::credentials::Credentials;
-use crate::http::edge::Edge;
+use crate::http::state::edge::Edge;
 use crate::router::{Leadership, Router};
 
 /// The release of etcd whose behaviour clients can expect. Kubernetes requests the progress of watches only from 3.5.13.

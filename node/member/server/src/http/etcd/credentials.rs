@@ -12,10 +12,10 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 
 use super::errors;
-use crate::http::caller::{Caller, KeyspaceAccess};
-use crate::http::gate::{Gate, Rejected};
-use crate::http::port::Port;
-use crate::http::resources::Resources;
+use crate::http::admission::caller::{Caller, KeyspaceAccess};
+use crate::http::admission::gate::{Gate, Rejected};
+use crate::http::state::port::Port;
+use crate::http::state::resources::Resources;
 use crate::security::audit::Event;
 
 static TOKEN: HeaderName = HeaderName::from_static("token");

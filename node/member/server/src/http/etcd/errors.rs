@@ -4,8 +4,8 @@ use annulus_core::lane::Reply;
 use annulus_etcd::{Code, Status};
 use annulus_http::{Kind, Problem};
 
-use crate::http::failure::partition_problem;
-use crate::http::resources::Resources;
+use crate::http::protocol::failure::partition_problem;
+use crate::http::state::resources::Resources;
 
 /// Counts a problem in the metrics, and converts it.
 pub(super) fn of_problem(resources: &Resources, problem: &Problem) -> Status {

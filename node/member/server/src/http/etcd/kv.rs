@@ -10,7 +10,7 @@ use super::activity::Running;
 use super::call::Call;
 use super::reader::Reader;
 use super::requests::Requests;
-use crate::http::visit::Visit;
+use crate::http::admission::visit::Visit;
 use crate::router::Router;
 
 /// A response with items up to this size is read completely before it is sent. Then a failure can still be reported as an error.

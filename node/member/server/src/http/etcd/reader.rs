@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::call::{Call, success};
 use super::errors;
-use super::quotas::Share;
+use crate::http::state::etcd_quotas::Share;
 use crate::router::Router;
 
 /// A response that needs at most this memory is not counted: the turns of its connection limit their total.

@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use tokio::time::timeout_at;
 
 use super::errors;
-use crate::http::resources::Resources;
+use crate::http::state::resources::Resources;
 
 /// The messages from the client.
 pub(super) struct Requests {

@@ -15,10 +15,10 @@ use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
 use super::{cluster, concurrency, errors, kv, lease, watch};
-use crate::http::edge::Edge;
-use crate::http::gate::Gate;
-use crate::http::headers::Headers;
-use crate::http::visit::{Target, Visit};
+use crate::http::admission::gate::Gate;
+use crate::http::admission::visit::{Target, Visit};
+use crate::http::protocol::headers::Headers;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Largest body of a call that needs no credentials, and of renewals over HTTP/1.

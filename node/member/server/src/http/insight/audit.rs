@@ -15,9 +15,9 @@ use super::question::Question;
 use super::usage::check_parts;
 use super::view::View;
 use crate::activity::changes::Search;
-use crate::http::edge::Edge;
-use crate::http::json::to_json;
-use crate::http::query;
+use crate::http::protocol::json::to_json;
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Time for a member to read its files.

@@ -10,9 +10,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::question::{Addressed, Question, answer};
-use crate::http::deadline::time_left;
-use crate::http::edge::Edge;
-use crate::http::json::to_json;
+use crate::http::protocol::deadline::time_left;
+use crate::http::protocol::json::to_json;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Time for a member to respond from its memory. A frozen member delays each report by this time, until its link is down.

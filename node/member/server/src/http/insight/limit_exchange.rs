@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::gather::{QUICK, ask};
 use super::question::Question;
 use super::usage::submit;
-use crate::http::edge::Edge;
+use crate::http::state::edge::Edge;
 use crate::limiting::collector::Sums;
 use crate::limiting::rates::Demand;
 use crate::router::Router;

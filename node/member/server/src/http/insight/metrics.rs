@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::http::resources::Resources;
+use crate::http::state::resources::Resources;
 use crate::limiting::rejections::Limit;
 
 /// Reads the state of a member at each scrape.

@@ -26,8 +26,8 @@ use annulus_http::{Problem, Response};
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::edge::Edge;
-use super::visit::Visit;
+use super::admission::visit::Visit;
+use super::state::edge::Edge;
 use crate::router::Router;
 
 /// Handles the routes of this module.

@@ -10,9 +10,9 @@ use hyper::body::Incoming;
 use super::gather::{QUICK, ask_all};
 use super::question::Question;
 use crate::activity::totals::BOUNDS_US;
-use crate::http::edge::Edge;
-use crate::http::json::{from_json, respond, to_json};
-use crate::http::query;
+use crate::http::protocol::json::{from_json, respond, to_json};
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 use crate::runtime::Clock;
 

@@ -14,9 +14,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::activity::changes::Search;
-use crate::http::edge::Edge;
-use crate::http::json::{from_json, to_json};
-use crate::http::query;
+use crate::http::protocol::json::{from_json, to_json};
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::limiting::rates::Demand;
 use crate::router::Router;
 use crate::runtime::Clock;

@@ -7,9 +7,9 @@ use annulus_http::{Problem, Response};
 use super::gather::{QUICK, ask_all, share};
 use super::question::Question;
 use super::view::View;
-use crate::http::edge::Edge;
-use crate::http::json::to_json;
-use crate::http::query;
+use crate::http::protocol::json::to_json;
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Number of requests that are kept of all that the members report.

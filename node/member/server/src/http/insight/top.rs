@@ -8,9 +8,9 @@ use super::gather::{QUICK, ask_all, share};
 use super::question::Question;
 use super::view::View;
 use crate::activity::top::Tables;
-use crate::http::edge::Edge;
-use crate::http::json::to_json;
-use crate::http::query;
+use crate::http::protocol::json::to_json;
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 const DEFAULT_LIMIT: usize = 20;

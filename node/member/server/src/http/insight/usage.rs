@@ -21,10 +21,10 @@ use futures_util::stream::iter;
 use tokio::time::Instant;
 
 use super::view::View;
-use crate::http::deadline::time_left;
-use crate::http::edge::Edge;
-use crate::http::json::to_json;
-use crate::http::{failure, query};
+use crate::http::protocol::deadline::time_left;
+use crate::http::protocol::json::to_json;
+use crate::http::protocol::{failure, query};
+use crate::http::state::edge::Edge;
 use crate::router::{Leadership, Router};
 
 /// Time after which a survey ends, if it has a sample by then.

@@ -8,8 +8,8 @@ use annulus_http::Problem;
 use annulus_types::keyspace;
 use bytes::Bytes;
 
-use crate::http::caller::Caller;
-use crate::http::visit::Visit;
+use crate::http::admission::caller::Caller;
+use crate::http::admission::visit::Visit;
 use crate::security::InEffect;
 
 /// The rights of a caller.

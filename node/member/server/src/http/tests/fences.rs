@@ -5,8 +5,8 @@ use annulus_core::partition::{Consistency, Fence, Outcome};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::super::lock_lookups::Lookups;
 use super::*;
+use crate::http::state::lock_lookups::Lookups;
 
 impl Server {
     /// Acquires a lock for one second, and returns its token.

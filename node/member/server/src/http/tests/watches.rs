@@ -3,7 +3,7 @@
 use annulus_core::changes::WATCH_LEVEL;
 
 use super::*;
-use crate::http::limits::WatchLimits;
+use crate::http::state::limits::WatchLimits;
 
 /// A reset needs no reply of a partition before its response starts.
 const WATCH: &str = "GET /v1/watch?current=true";

@@ -21,8 +21,8 @@ use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::http::caller::Caller;
-use crate::http::gate::Gate;
+use crate::http::admission::caller::Caller;
+use crate::http::admission::gate::Gate;
 use crate::security::Security;
 
 /// Credentials are verified again after this time, because they can expire.

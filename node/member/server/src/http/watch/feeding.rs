@@ -15,9 +15,9 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::bookmarks;
-use super::hub::{FeedState, SharedFeed, send};
-use crate::http::resources::Resources;
+use crate::http::state::bookmarks;
+use crate::http::state::resources::Resources;
+use crate::http::state::watch_hub::{FeedState, SharedFeed, send};
 use crate::router::Router;
 
 /// Interval of the checks for due progress events, stalled partitions and a changed policy.

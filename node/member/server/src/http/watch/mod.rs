@@ -3,7 +3,7 @@
 //! ```text
 //!  request ─▶ handle ─▶ session: one task for each watch ─▶ events (text) ─▶ response body
 //!                          ▲ woken
-//!                        hub: the member's feed ◀── feeding: polls partitions, saves bookmarks
+//!           state::watch_hub: the member's feed ◀── feeding: polls partitions, saves bookmarks
 //! ```
 //!
 //! # Invariants
@@ -13,11 +13,9 @@
 //! - A watch ends while a get would be rejected: during a restore, and on a member that a recovery has removed.
 
 pub(super) mod access;
-mod bookmarks;
 pub(super) mod cors;
 mod events;
 mod feeding;
-pub(super) mod hub;
 mod request;
 mod session;
 
@@ -33,9 +31,9 @@ use http::request::Parts;
 use self::access::Access;
 use self::request::WatchRequest;
 use self::session::Session;
-use super::caller::Caller;
-use super::edge::Edge;
-use super::gate::Gate;
+use super::admission::caller::Caller;
+use super::admission::gate::Gate;
+use super::state::edge::Edge;
 use crate::router::Router;
 
 /// Starts a watch.

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use http::request::Parts;
 
 use super::access::split_scope;
-use crate::http::edge::Edge;
-use crate::http::query;
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// The parameters that select names. They can be repeated.

@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 use super::access::Access;
 use super::events::{Encoder, reason_name};
 use super::feeding::{STALLED_AFTER_POLLS, TICK, is_leaving};
-use super::hub::{BATCH_BYTES, FeedState, SharedFeed, Sleeper, send};
-use crate::http::failure;
-use crate::http::resources::Resources;
+use crate::http::protocol::failure;
+use crate::http::state::resources::Resources;
+use crate::http::state::watch_hub::{BATCH_BYTES, FeedState, SharedFeed, Sleeper, send};
 use crate::router::Router;
 
 /// Pause after a failed request.

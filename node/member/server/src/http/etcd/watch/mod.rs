@@ -3,7 +3,7 @@
 //! ```text
 //!  requests ─▶ session: one task for each stream ─▶ encoder ─▶ responses
 //!                 │
-//!            subscription ◀─wakes─ feeds: one task for each watched keyspace of this I/O thread
+//!            subscription ◀─wakes─ state::keyspace_feeds: one task for each watched keyspace of this I/O thread
 //! ```
 //!
 //! # Invariants
@@ -12,6 +12,5 @@
 //! - A stream that can't follow its keyspace ends with `Unavailable`, so that its client resumes at another member.
 
 pub(super) mod encoder;
-pub(crate) mod feeds;
 pub(super) mod session;
 pub(super) mod subscription;

@@ -13,8 +13,8 @@ use annulus_types::keyspace::MAX_REQUEST_BYTES;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::feeds::{BATCH_BYTES, SharedFeed, map_of, send};
 use crate::http::etcd::call::Call;
+use crate::http::state::keyspace_feeds::{BATCH_BYTES, SharedFeed, map_of, send};
 use crate::router::Router;
 
 /// Pause after a failed request, and between attempts to reserve memory.

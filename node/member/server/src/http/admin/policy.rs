@@ -1,0 +1,187 @@
+//! `GET` and `PUT /admin/v1/policy`.
+
+use std::sync::Arc;
+
+use annulus_access::{FullPolicy, KeyspaceRule, MAX_POLICY_BYTES, MemberTlsStep};
+use annulus_api::admin::{PolicyChanged, versioned_policy};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::Refusal;
+use annulus_core::map::level::INSIGHT_LEVEL;
+use annulus_core::map::policy::{NAMED_KEYSPACE_LEVEL, Outcome, POLICY_LEVEL, Record, Replace};
+use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
+use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
+use bytes::Bytes;
+use http::request::Parts;
+use hyper::body::Incoming;
+use tokio::task::spawn_blocking;
+
+use super::map_group;
+use crate::http::admission::caller::Caller;
+use crate::http::protocol::headers::Headers;
+use crate::http::protocol::json::{from_json, respond, to_json};
+use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
+use crate::router::Router;
+use crate::security::document::{self, Document};
+use crate::security::{InEffect, follow, steps};
+
+/// The body may have white space.
+const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
+
+/// A format level, and the part of a policy that needs it.
+type Requirement = (u16, &'static str);
+
+pub(crate) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
+    let [keyspaces, limits, audit] = query::parameters(parts.uri.query(), ["keyspace_rules", "limits", "audit"])?;
+    let (keyspaces, limits, audit) =
+        (query::flag("keyspace_rules", keyspaces)?, query::flag("limits", limits)?, query::flag("audit", audit)?);
+    let current = current(edge).await?;
+    let (version, stored) = (current.version(), edge.resources.security.document(&current));
+    let level = edge.map()?.level;
+    let body = if document::has_parts(&stored) || keyspaces || limits || audit {
+        in_background(move || {
+            let (stored, mut full) = (decode(&stored)?, FullPolicy::default());
+            // Below its level, a field is omitted, because the client may send this body back to an older member.
+            let has_limits = level >= INSIGHT_LEVEL || stored.has_limits_or_audit();
+            let has_keyspaces = has_limits || level >= KEYSPACE_LEVEL || !stored.keyspace_rules.is_empty();
+            (full.version, full.policy) = (version, stored.policy);
+            full.keyspace_rules = (keyspaces && has_keyspaces).then_some(stored.keyspace_rules);
+            full.limits = (limits && has_limits).then_some(stored.limits);
+            full.audit = (audit && has_limits).then_some(stored.audit);
+            Ok(to_json(&full))
+        })
+        .await?
+    } else {
+        versioned_policy(version, &stored).into()
+    };
+    Ok(content("application/json", edge.resources.memory.hold(body)?))
+}
+
+pub(crate) async fn put<R: Router>(
+    edge: &Edge<R>,
+    caller: &Caller,
+    parts: &Parts,
+    headers: &Headers<'_>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let [] = query::parameters(parts.uri.query(), [])?;
+    let fence = headers.operator_fence()?;
+    let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
+    edge.check_level(POLICY_LEVEL, "a policy").await?;
+    let current = current(edge).await?;
+    let (base, from) = (current.version(), current.tls.members);
+    let replaced = Arc::clone(&current);
+    let (document, to, requirement) = in_background(move || parse(&body, &replaced)).await?;
+    if let Some((level, what)) = requirement {
+        edge.check_level(level, what).await?;
+    }
+    // This also covers a request that was started before the port was closed.
+    if to == MemberTlsStep::Required && !caller.is_admin() {
+        let detail = "`tls.members: Required` closes the admin port; send this request with the operator's certificate or the right \
+                      `admin`, to show that you keep access; nothing was changed";
+        return Err(Problem::new(Kind::Forbidden, detail));
+    }
+    if document == current.record.document() {
+        return Ok(version(base));
+    }
+    if to > from {
+        check_members(edge, from, to).await?;
+    }
+    let replace = Replace { fence: Some(fence), base, record: Record::new(base + 1, document) };
+    match map_group::submit(edge, Operation::ReplacePolicy(replace)).await? {
+        Reply::PolicyReplaced(Outcome::Replaced) => {
+            // If this fails, the member applies the policy a moment later, like the others.
+            let _ = follow::refresh(&edge.resources.security, &*edge.router).await;
+            Ok(version(base + 1))
+        }
+        Reply::PolicyReplaced(Outcome::Conflict(current)) => Err(changed(base, current)),
+        Reply::PolicyReplaced(Outcome::StaleFence(highest)) => {
+            Err(map_group::refused(&Refusal::StaleFence { given: fence, highest }))
+        }
+        Reply::OutcomeUnknown(cause) => {
+            Err(Problem::new(Kind::OutcomeUnknown, format!("{cause}; read the policy again")).because(cause.name()))
+        }
+        reply => Err(map_group::failure_problem(&reply)),
+    }
+}
+
+/// The newest policy of the store.
+async fn current<R: Router>(edge: &Edge<R>) -> Result<Arc<InEffect>, Problem> {
+    let security = &edge.resources.security;
+    if edge.map()?.level >= POLICY_LEVEL {
+        follow::refresh(security, &*edge.router).await.map_err(|reply| map_group::failure_problem(&reply))?;
+    }
+    Ok(security.in_effect())
+}
+
+/// Runs `work` on another thread, because a large policy would delay the other requests of this one.
+async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    spawn_blocking(work).await.map_err(|_| Problem::temporary(Kind::NotReady, "this member is stopping"))?
+}
+
+fn decode(stored: &[u8]) -> Result<Document, Problem> {
+    Document::decode(stored).map_err(|_| Problem::new(Kind::Internal, "the policy in effect can't be read"))
+}
+
+/// The document to store, its TLS step, and the format level that it needs.
+fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Option<Requirement>), Problem> {
+    let mut full: FullPolicy = from_json(body)?;
+    if full.version != current.version() {
+        return Err(changed(full.version, current.version()));
+    }
+    let invalid = |reason: String| Problem::new(Kind::InvalidPolicy, format!("{reason}; nothing was changed"));
+    full.policy.validate_after(current.tls.members).map_err(|error| invalid(error.0))?;
+    full.validate_keyspace_rules().map_err(|error| invalid(error.0))?;
+    full.validate_limits_and_audit().map_err(|error| invalid(error.0))?;
+    let omits_part = full.keyspace_rules.is_none() || full.limits.is_none() || full.audit.is_none();
+    if omits_part && document::has_parts(current.record.document()) {
+        let replaced = decode(current.record.document())?;
+        if full.keyspace_rules.is_none() {
+            full.inherit_keyspace_rules(&replaced.policy, replaced.keyspace_rules);
+        }
+        full.limits.get_or_insert(replaced.limits);
+        full.audit.get_or_insert(replaced.audit);
+    }
+    let parts = Document {
+        policy: full.policy,
+        keyspace_rules: full.keyspace_rules.unwrap_or_default(),
+        limits: full.limits.unwrap_or_default(),
+        audit: full.audit.unwrap_or_default(),
+    };
+    let document = parts.encode();
+    if document.len() > MAX_POLICY_BYTES {
+        let reason = format!("the policy has {} bytes, and the limit is {MAX_POLICY_BYTES}", document.len());
+        return Err(invalid(reason).with("limit", MAX_POLICY_BYTES));
+    }
+    Ok((document, parts.policy.tls.members, requirement(&parts)))
+}
+
+fn requirement(document: &Document) -> Option<Requirement> {
+    if document.has_limits_or_audit() {
+        return Some((INSIGHT_LEVEL, "a limit or an audited prefix"));
+    }
+    let level = |rule: &KeyspaceRule| if rule.needs_named_keyspaces() { NAMED_KEYSPACE_LEVEL } else { KEYSPACE_LEVEL };
+    Some((document.keyspace_rules.values().map(level).max()?, "this rule for a keyspace"))
+}
+
+async fn check_members<R: Router>(edge: &Edge<R>, from: MemberTlsStep, to: MemberTlsStep) -> Result<(), Problem> {
+    let obstacles = steps::obstacles(&edge.resources.security, &*edge.map()?, from).await;
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    let first = obstacles[..obstacles.len().min(3)].join("; ");
+    let detail = format!("not all members are ready for `tls.members: {to}` ({first}); nothing was changed");
+    Err(Problem::temporary(Kind::TlsStepWaits, detail).with("reasons", obstacles))
+}
+
+fn changed(given: u64, current: u64) -> Problem {
+    let detail = format!("the policy has version {current}, not {given}; read it again; nothing was changed");
+    Problem::new(Kind::PolicyChanged, detail).with("given", given).with("current", current)
+}
+
+fn version(version: u64) -> Response {
+    respond(&PolicyChanged { version })
+}

@@ -1,0 +1,212 @@
+//! Decides whether a request may reach its handler, and identifies its caller.
+//!
+//! ```text
+//!  request ─▶ TLS as the policy requires ─▶ valid token or certificate ─▶ right of the route ─▶ Caller
+//!                    │ 400                        │ 401                       │ 403
+//! ```
+//!
+//! Every request is checked against the policy in effect, also on an old connection. A connection caches its last
+//! credentials until they expire or the policy changes, because verifying a signature takes much longer than a request.
+//!
+//! # Invariants
+//!
+//! No token is accepted without TLS.
+//!
+//! # Why tokens are verified locally
+//!
+//! ServiceAccount tokens are verified with the public keys of the Kubernetes API server. A TokenReview would notice
+//! deleted pods, but an outage of the API server would then also stop the store.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use annulus_access::{Can, ClientTls, Clients, Grant, KEYSPACE_USER_PREFIX, MemberTlsStep, Rights, check_user_name};
+use annulus_api::route::{Right, Route};
+use annulus_core::map::policy::Stamp;
+use annulus_http::{Kind, Problem};
+use annulus_tls::{Peer, Role, unix_time};
+use constant_time_eq::constant_time_eq;
+use http::HeaderMap;
+use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
+
+use super::caller::Caller;
+use crate::http::state::port::Port;
+use crate::security::InEffect;
+use crate::security::handshake::Transport;
+
+/// A connection is closed this long before its certificate expires, so that the client continues with its new one.
+const RECONNECT_BEFORE_S: i64 = 30;
+
+/// The gate of one connection.
+pub(crate) struct Gate {
+    port: Port,
+    transport: Transport,
+    last: RefCell<Option<Identified>>,
+    /// Number of streams and waiting calls of the etcd API.
+    pub(crate) long_calls: Cell<u32>,
+}
+
+struct Identified {
+    authorization: Box<[u8]>,
+    policy: Stamp,
+    expires_at_s: i64,
+    caller: Rc<Caller>,
+}
+
+/// A request that did not pass.
+pub(crate) struct Rejected {
+    pub(crate) problem: Problem,
+    /// For logs only.
+    pub(crate) reason: String,
+}
+
+impl Gate {
+    pub(crate) fn new(port: Port, transport: Transport) -> Self {
+        Self { port, transport, last: RefCell::default(), long_calls: Cell::new(0) }
+    }
+
+    /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.
+    pub(crate) fn is_system(&self) -> bool {
+        matches!(self.transport, Transport::Tls(Some(Peer { role: Role::Member | Role::Operator, .. })))
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self.transport, Transport::Tls(_))
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        matches!(self.transport, Transport::Tls(Some(_)))
+    }
+
+    pub(crate) fn certificate_expires_soon(&self) -> bool {
+        matches!(&self.transport, Transport::Tls(Some(peer)) if peer.not_after_s - RECONNECT_BEFORE_S <= unix_time())
+    }
+
+    /// Checks the transport and the credentials of a request that needs this right.
+    pub(crate) fn identify(
+        &self,
+        policy: &InEffect,
+        route: Route,
+        right: Right,
+        headers: &HeaderMap,
+    ) -> Result<Rc<Caller>, Rejected> {
+        // Monitoring of an open store continues when its admin port is closed.
+        let is_open_metrics = right == Right::Metrics && policy.clients == Clients::Open && self.port == Port::Admin;
+        if is_open_metrics {
+            return Ok(Rc::new(Caller::anonymous(true)));
+        }
+        if !matches!(route, Route::Health | Route::Ready) {
+            self.check_transport(policy)
+                .map_err(|problem| Rejected { reason: problem.detail().to_owned(), problem })?;
+        }
+        let is_open = match self.port {
+            Port::Client => policy.clients == Clients::Open,
+            Port::Admin => policy.tls.members != MemberTlsStep::Required,
+        };
+        match self.caller(policy, headers, is_open) {
+            Ok(caller) => Ok(caller),
+            Err(_) if is_open || right == Right::None => Ok(Rc::new(Caller::anonymous(is_open))),
+            Err(reason) => Err(Rejected { problem: unauthenticated(), reason }),
+        }
+    }
+
+    /// Checks the transport and the credentials of an etcd call. An open store also rejects invalid credentials, because their
+    /// caller would otherwise get another keyspace.
+    pub(crate) fn identify_strictly(&self, policy: &InEffect, authorization: &[u8]) -> Result<Rc<Caller>, Rejected> {
+        self.check_transport(policy).map_err(|problem| Rejected { reason: problem.detail().to_owned(), problem })?;
+        let reason = match self.caller_of(policy, authorization, policy.clients == Clients::Open) {
+            Ok(caller) if caller.subject().is_some() || !self.has_certificate() => return Ok(caller),
+            Ok(_) => "the certificate has expired, or its common name is invalid".to_owned(),
+            Err(reason) => reason,
+        };
+        Err(Rejected { problem: unauthenticated(), reason })
+    }
+
+    pub(crate) fn check_transport(&self, policy: &InEffect) -> Result<(), Problem> {
+        let is_required = match self.port {
+            Port::Client => policy.tls.clients == ClientTls::Required,
+            Port::Admin => policy.tls.members == MemberTlsStep::Required,
+        };
+        let is_off = self.port == Port::Client && policy.tls.clients == ClientTls::Off && !self.is_system();
+        let (kind, detail) = match self.transport {
+            Transport::Plain if is_required => {
+                (Kind::TlsRequired, "this port accepts only TLS; use https:// instead of http://; nothing was changed")
+            }
+            Transport::Tls(_) if is_off => {
+                (Kind::TlsDisabled, "`tls.clients` of this store is Off; use http://; nothing was changed")
+            }
+            _ => return Ok(()),
+        };
+        Err(Problem::new(kind, detail).closing())
+    }
+
+    fn caller(&self, policy: &InEffect, headers: &HeaderMap, is_open: bool) -> Result<Rc<Caller>, String> {
+        let mut values = headers.get_all(AUTHORIZATION).iter();
+        let authorization = values.next().map_or(&[][..], HeaderValue::as_bytes);
+        if values.next().is_some() {
+            return Err("the request has `Authorization` more than once".to_owned());
+        }
+        self.caller_of(policy, authorization, is_open)
+    }
+
+    fn caller_of(&self, policy: &InEffect, authorization: &[u8], is_open: bool) -> Result<Rc<Caller>, String> {
+        let mut last = self.last.borrow_mut();
+        // Behind a proxy, the last token can be that of another client.
+        let is_same = |last: &&Identified| {
+            last.policy == policy.record.stamp()
+                && constant_time_eq(&last.authorization, authorization)
+                && (last.expires_at_s == i64::MAX || unix_time() < last.expires_at_s)
+        };
+        if let Some(last) = last.as_ref().filter(is_same) {
+            return Ok(Rc::clone(&last.caller));
+        }
+        let (caller, expires_at_s) = match self.authenticate(policy, authorization) {
+            Ok((subject, rights, expires_at_s)) => {
+                let is_open = is_open && !subject.starts_with(KEYSPACE_USER_PREFIX);
+                (Caller::new(subject, rights, is_open, policy.version() > 0), expires_at_s)
+            }
+            Err(_) if is_open && authorization.is_empty() => (Caller::anonymous(true), i64::MAX),
+            Err(reason) => return Err(reason),
+        };
+        let (authorization, policy, caller) = (authorization.into(), policy.record.stamp(), Rc::new(caller));
+        Ok(Rc::clone(&last.insert(Identified { authorization, policy, expires_at_s, caller }).caller))
+    }
+
+    /// The subject, its rights, and the expiry of its credentials. A token takes precedence over a certificate.
+    fn authenticate(&self, policy: &InEffect, authorization: &[u8]) -> Result<(String, Arc<Rights>, i64), String> {
+        let Transport::Tls(peer) = &self.transport else { return Err("the request was sent without TLS".to_owned()) };
+        if !authorization.is_empty() {
+            let bearer =
+                authorization.split_at_checked(7).filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"bearer "));
+            let (_, token) = bearer.ok_or("`Authorization` is not `Bearer` and a token")?;
+            let verified =
+                policy.verifier.verify(token.trim_ascii(), unix_time()).map_err(|error| error.to_string())?;
+            let rights = policy.rules.rights_of(&verified.subject);
+            return Ok((verified.subject, rights, verified.expires_at_s));
+        }
+        let Peer { role, not_after_s } = peer.as_ref().ok_or("the request has neither a token nor a certificate")?;
+        if *not_after_s < unix_time() {
+            return Err("the certificate of the connection has expired".to_owned());
+        }
+        let admin = || Arc::new(Rights::of([&Grant::store(&[Can::Admin])]));
+        let (subject, rights) = match role {
+            Role::Member => ("system:member", admin()),
+            Role::Operator => ("system:operator", admin()),
+            Role::User(name) => {
+                check_user_name(name.strip_prefix(KEYSPACE_USER_PREFIX).unwrap_or(name))
+                    .map_err(|reason| format!("common name of the certificate: {reason}"))?;
+                (name.as_str(), policy.rules.rights_of(name))
+            }
+        };
+        Ok((subject.to_owned(), rights, *not_after_s))
+    }
+}
+
+/// The response to all missing and invalid credentials.
+fn unauthenticated() -> Problem {
+    let detail = "the credentials are missing or invalid; this store needs a token (`Authorization: Bearer`) or a client certificate, \
+                  over https; the member's log has the cause; nothing was changed";
+    Problem::new(Kind::Unauthenticated, detail)
+        .header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"annulus\""))
+}

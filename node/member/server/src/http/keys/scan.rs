@@ -1,0 +1,124 @@
+//! `GET /v1/kv?prefix=`: a page of keys in key order over all partitions.
+//!
+//! The entity tag of a page changes when a key of the page is added, written or removed. It is weak, because the remaining times of keys are not
+//! part of it.
+
+use annulus_access::Can;
+use annulus_api::{key as api, text};
+use annulus_core::changes::Space;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::moment::SKIPPED_VERSION;
+use annulus_core::partition::{Item, Key, MAX_KEY_BYTES, MAX_SCAN_KEYS, Page};
+use annulus_http::response::empty;
+use annulus_http::{Kind, Problem, Response};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::StatusCode;
+use http::header::{ETAG, GetAll, HeaderValue, IF_NONE_MATCH};
+use http::request::Parts;
+use sha2::{Digest, Sha256};
+
+use crate::http::admission::visit::{Access, Visit};
+use crate::http::protocol::{failure, query};
+use crate::http::reads::listing::{self, ListKind, ListRequest, Part};
+use crate::http::reads::moment_reads::moment_parameter;
+use crate::http::reads::page::{self, LongValue, write_fields};
+use crate::http::state::edge::Edge;
+use crate::router::Router;
+
+pub(crate) const KEYS: ListKind<Item> = ListKind {
+    cursors: "annulus cursor",
+    space: Space::Keys,
+    most: MAX_SCAN_KEYS,
+    largest: |limits, values| if values { limits.max_value_bytes } else { 0 },
+    operation: |scan, consistency| Operation::Scan { scan, consistency },
+    part: |reply| match reply {
+        Reply::Scan(Page { items, more, txns }) => {
+            Ok(Part { items, more, index: txns.as_ref().map(|report| report.index), txns })
+        }
+        reply => Err(failure::of_key(&reply)),
+    },
+    one: |name, consistency| {
+        let key = Key::new(name).map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
+        Ok(Operation::Get { key, consistency })
+    },
+    found: |reply| match reply {
+        Reply::Get(item) => Ok(item),
+        reply => Err(failure::of_key(&reply)),
+    },
+    bytes: |item| item.value.len(),
+    is_skipped: |item| item.version == SKIPPED_VERSION,
+};
+
+/// Returns a page of keys, or 304 if it has not changed.
+pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: &Parts) -> Result<Response, Problem> {
+    let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "moment", "timeout"];
+    let [prefix, limit, cursor, start, values, consistency, moment, timeout] =
+        query::parameters(parts.uri.query(), names)?;
+    let values = query::flag("values", values)?;
+    let mut request =
+        ListRequest::read(edge, visit.caller(), Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+    visit.set_first_key(&request.prefix);
+    visit.count_prefix(&request.prefix, Access::Read);
+    request.moment = moment_parameter(edge, moment, consistency).await?;
+    if let Some(start) = start {
+        if cursor.is_some() {
+            return Err(query::invalid("start", "it can't be used with `cursor`, which has a start of its own"));
+        }
+        let start = query::bytes("start", start)?;
+        if start.len() > MAX_KEY_BYTES {
+            return Err(query::invalid("start", format_args!("a key has at most {MAX_KEY_BYTES} bytes")));
+        }
+        request.start_at(&start);
+    }
+    let known = parts.headers.get_all(IF_NONE_MATCH);
+    if known.iter().next().is_some() && values {
+        // Usually nothing has changed. Then the values need not be read.
+        let tag = tag(&listing::page(edge, &KEYS, &request).await?);
+        if is_known(&known, &tag) {
+            return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
+        }
+    }
+    request.values = values;
+    let page = listing::page(edge, &KEYS, &request).await?;
+    let tag = tag(&page);
+    if is_known(&known, &tag) {
+        return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
+    }
+    let response = page.respond(if values {
+        |part, key, item| LongValue::begin(part, key_json(key, item), item.value.clone()).map(Some)
+    } else {
+        |part, key, item| write_fields(part, &key_json(key, item)).map(|()| None)
+    })?;
+    Ok(with_tag(response, tag))
+}
+
+/// The entity tag of a page, without `W/`.
+fn tag(page: &page::Page<Item>) -> String {
+    let mut hash = Sha256::new();
+    for (key, item) in &page.items {
+        hash.update((key.len() as u64).to_le_bytes());
+        hash.update(key);
+        hash.update(item.version.to_le_bytes());
+    }
+    hash.update([u8::from(page.cursor.is_some())]);
+    format!("\"{}\"", URL_SAFE_NO_PAD.encode(&hash.finalize()[..16]))
+}
+
+fn with_tag(mut response: Response, tag: String) -> Response {
+    let tag = HeaderValue::try_from(format!("W/{tag}")).expect("base64 and quotes are visible ASCII");
+    response.headers_mut().insert(ETAG, tag);
+    response
+}
+
+/// Whether `If-None-Match` names this tag, as it was sent or as a compressing proxy has changed it.
+fn is_known(known: &GetAll<'_, HeaderValue>, tag: &str) -> bool {
+    let opaque = tag.trim_end_matches('"').as_bytes();
+    let tags = known.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    tags.map(<[u8]>::trim_ascii).any(|known| known.strip_prefix(b"W/").unwrap_or(known).starts_with(opaque))
+}
+
+fn key_json<'a>(key: &'a [u8], item: &Item) -> api::Item<'a> {
+    let (key, key_base64) = text::encode(key);
+    api::Item { key, key_base64, version: item.version, ttl_ms: item.ttl_ms, value: None, value_base64: None }
+}

@@ -1,0 +1,104 @@
+//! JSON views of locks: `GET /v1/locks/{name}`, `GET /v1/locks?prefix=`, and the holder in problems.
+
+use annulus_access::Can;
+use annulus_api::lock::{HeldPlace, Lock, LockClient, LockMode, LockPlace, WaitingPlace};
+use annulus_api::text;
+use annulus_core::changes::Space;
+use annulus_core::id::GroupId;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::lock::{
+    Holder, MAX_DESCRIPTION_BYTES, MAX_HOLDERS, MAX_OWNER_BYTES, MAX_WAITING_SHOWN, Name, PlaceView, View,
+};
+use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
+use http::request::Parts;
+use serde_json::Value;
+
+use crate::http::admission::caller::Caller;
+use crate::http::protocol::json::to_json;
+use crate::http::protocol::{failure, query};
+use crate::http::reads::listing::{self, ListKind, ListRequest, Part};
+use crate::http::reads::page::write_fields;
+use crate::http::state::edge::Edge;
+use crate::router::Router;
+
+const LOCKS: ListKind<View> = ListKind {
+    cursors: "annulus lock cursor",
+    space: Space::Locks,
+    most: 100,
+    largest: |_, _| {
+        (MAX_HOLDERS + MAX_WAITING_SHOWN) * (size_of::<PlaceView>() + MAX_OWNER_BYTES + MAX_DESCRIPTION_BYTES)
+    },
+    operation: |scan, consistency| Operation::ListLocks { scan, consistency },
+    part: |reply| match reply {
+        Reply::Locks { locks, more, index } => {
+            let items = locks.into_iter().map(|view| (view.name.bytes().clone(), view)).collect();
+            Ok(Part { items, more, index, txns: None })
+        }
+        reply => Err(failure::of_lock(&reply)),
+    },
+    one: |name, consistency| {
+        let name = Name::new(name).map_err(query::invalid_lock_name)?;
+        Ok(Operation::ReadLock { name, consistency })
+    },
+    found: |reply| match reply {
+        Reply::LockView(view) => Ok(view),
+        reply => Err(failure::of_lock(&reply)),
+    },
+    is_skipped: |_| false,
+    bytes: |view| {
+        let places = view.holders.iter().chain(&view.waiting);
+        places.map(|place| size_of::<PlaceView>() + place.owner.len() + place.description.len()).sum()
+    },
+};
+
+/// Returns the holders and the queue of one lock.
+pub(crate) async fn get<R: Router>(
+    edge: &Edge<R>,
+    group: GroupId,
+    name: Name,
+    parts: &Parts,
+) -> Result<Response, Problem> {
+    let [consistency, timeout] = query::parameters(parts.uri.query(), ["consistency", "timeout"])?;
+    let consistency = query::consistency(consistency)?;
+    let timeout = edge.timeout(timeout)?;
+    match edge.router.submit(group, Operation::ReadLock { name, consistency }, timeout).await {
+        Reply::LockView(Some(view)) => {
+            Ok(content("application/json", edge.resources.memory.hold(to_json(&lock_json(&view)))?))
+        }
+        Reply::LockView(None) => Err(Problem::new(Kind::LockNotFound, "no client holds the lock")),
+        reply => Err(failure::of_lock(&reply)),
+    }
+}
+
+/// Returns a page of locks.
+pub(crate) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
+    let parameters = query::parameters(query, ["prefix", "limit", "cursor", "consistency", "timeout"])?;
+    let request = ListRequest::read(edge, caller, Can::Inspect, &LOCKS, parameters)?;
+    let page = listing::page(edge, &LOCKS, &request).await?;
+    page.respond(|part, _, view| write_fields(part, &lock_json(view)).map(|()| None))
+}
+
+fn lock_json(view: &View) -> Lock<'_> {
+    let held = |place| HeldPlace { place: self::place(place), held_ms: place.since_ms, left_ms: place.left_ms };
+    let waiting = |place| WaitingPlace { place: self::place(place), waited_ms: place.since_ms, left_ms: place.left_ms };
+    let (name, name_base64) = text::encode(view.name.bytes());
+    Lock {
+        name,
+        name_base64,
+        holders: view.holders.iter().map(held).collect(),
+        waiting: view.waiting.iter().map(waiting).collect(),
+        waiting_count: view.waiting_count.into(),
+    }
+}
+
+fn place(place: &PlaceView) -> LockPlace<'_> {
+    let client = LockClient::new(place.token, &place.owner, &place.description);
+    LockPlace { client, mode: LockMode::from(place.mode).into(), ttl_ms: place.ttl_ms, disconnected: place.is_absent }
+}
+
+/// Returns the `holder` field of a problem.
+pub(crate) fn holder(holder: &Holder) -> Value {
+    let client = LockClient::new(holder.token, &holder.owner, &holder.description);
+    serde_json::to_value(client).expect("strings and numbers always serialise")
+}

@@ -1,0 +1,7 @@
+//! The parts of reads that several routes share: listings over all partitions, their pages, and reads in a moment.
+
+mod cursor;
+pub(super) mod listing;
+mod listing_batches;
+pub(super) mod moment_reads;
+pub(super) mod page;
