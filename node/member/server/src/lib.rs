@@ -7,14 +7,30 @@
 //! ```
 //!
 //! The core makes the decisions, and this crate executes them. It contains no Raft logic.
+//!
+//! # Layers
+//!
+//! A module imports only those in the rows below it.
+//!
+//! | modules | content |
+//! | --- | --- |
+//! | `node` | startup, membership, shutdown, and the implementation of `Router` |
+//! | `http` | the API |
+//! | `transactions`, `recovery`, `peers`, `admin_calls`, `activity` | work with other members, and records of requests |
+//! | `runtime`, `security`, `logging` | the threads of the lanes, the policy in effect, and the log |
+//! | `config` | settings |
+//! | `budgets` | memory limits |
+//! | `router`, `limiting`, `map_file`, `metrics`, `causes` | the trait `Router`, and parts that need no other module |
 
 pub mod activity;
+mod admin_calls;
 pub mod budgets;
 mod causes;
 pub mod config;
 pub mod http;
 mod limiting;
 pub mod logging;
+mod map_file;
 pub mod metrics;
 pub mod node;
 pub mod peers;
@@ -23,6 +39,3 @@ pub mod router;
 pub mod runtime;
 pub mod security;
 pub mod transactions;
-
-/// The on-disk storage of a member.
-pub use annulus_storage as storage;

@@ -8,8 +8,8 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{oneshot, watch};
 
+use super::routing::{NodeParts, NodeRouter};
 use crate::http::{self, Port, Resources};
-use crate::router::local::{NodeParts, NodeRouter};
 use crate::runtime::{Clock, IoLanes, ReplyQueue, Waiters};
 
 /// The listener and shared state that a thread receives once the node has started.

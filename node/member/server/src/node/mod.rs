@@ -11,10 +11,10 @@ mod collector;
 mod disk_space;
 pub mod integrity;
 mod io;
-pub(crate) mod map_file;
 pub mod membership;
 mod quarantine;
 mod rejoin;
+mod routing;
 mod start;
 
 pub use start::{Error, run};

@@ -27,9 +27,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use super::map_file;
+use annulus_storage::RESERVE;
+
 use crate::config::OnDamage;
-use crate::storage::RESERVE;
+use crate::map_file;
 
 /// File that marks the volume for quarantine. It contains the reason.
 const MARKER: &str = "damaged";

@@ -17,9 +17,10 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::{Command, Desired, Intent, Map, Member, MemberState};
 use tokio::time::sleep;
 
+use super::routing::NodeRouter;
 use super::{addresses, quarantine};
-use crate::router::local::NodeRouter;
-use crate::router::{Router, identify};
+use crate::admin_calls::identify;
+use crate::router::Router;
 use crate::runtime::Shared;
 
 /// Time between two searches for such members.

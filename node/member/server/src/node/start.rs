@@ -13,6 +13,7 @@ use annulus_core::map::Map;
 use annulus_core::map::policy::Stamp;
 use annulus_core::replica::Settings;
 use annulus_net::open_files;
+use annulus_storage::{Directory, Disk, DroppedTail, Identity, IdentityFile};
 use rand::Rng;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -23,20 +24,20 @@ use super::integrity::IntegrityReader;
 use super::io::{IoThread, Work, local_runtime};
 use super::membership::{MemberInfo, Membership};
 use super::quarantine::{self, handle_damage};
-use super::{addresses, map_file, rejoin};
+use super::routing::{NodeParts, NodeRouter};
+use super::{addresses, rejoin};
 use crate::activity::Activity;
 use crate::budgets::Budgets;
 use crate::causes::with_causes;
 use crate::config::{Config, OnDamage};
 use crate::http::{self, Limits, Port, Resources};
+use crate::map_file;
 use crate::metrics::Metrics;
 use crate::peers::{self, Addresses, Peers};
-use crate::router::local::{NodeParts, NodeRouter};
 use crate::runtime::{
     self, Clock, Found, IoLanes, LaneFailure, LaneHandle, LaneSetup, Links, ReplyQueue, Shared, Waiters,
 };
 use crate::security::{self, Security};
-use crate::storage::{self, Directory, Disk, DroppedTail, Identity, IdentityFile};
 use crate::transactions::Transactions;
 use crate::transactions::recoveries::recover_abandoned;
 
@@ -59,7 +60,7 @@ const ABANDONED_QUEUE: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the volume can't be used")]
-    Storage(#[from] storage::Error),
+    Storage(#[from] annulus_storage::Error),
     /// The TLS files, the audit log or the policy can't be used.
     #[error(transparent)]
     Security(#[from] security::Error),
@@ -428,7 +429,8 @@ fn spawn_lanes(
     (replies, maps, abandoned): (&[ReplyQueue], &mpsc::Sender<Arc<Map>>, &mpsc::Sender<Vec<Found>>),
 ) -> Result<Vec<LaneHandle>, Error> {
     let identity = volume.identity.get();
-    let options = storage::Options { cache_bytes: config.cache_bytes.as_usize(), ..storage::Options::default() };
+    let options =
+        annulus_storage::Options { cache_bytes: config.cache_bytes.as_usize(), ..annulus_storage::Options::default() };
     let budgets = Budgets::of_process().of_lane(identity.lanes as usize);
     let settings = Settings {
         member: identity.member,
@@ -440,7 +442,7 @@ fn spawn_lanes(
     shared.set_tick(settings.tick());
     let mut lanes: Vec<LaneHandle> = Vec::new();
     for (lane, mark) in (0..identity.lanes).zip(&identity.marks) {
-        let opened = storage::open_lane(&volume.disk, lane, *mark, &options)?;
+        let opened = annulus_storage::open_lane(&volume.disk, lane, *mark, &options)?;
         volume.identity.set_mark(lane, opened.mark)?;
         opened.wal.dropped_tail().inspect(|tail| log_dropped(tail));
         lanes.push(runtime::spawn(

@@ -1,14 +1,9 @@
 //! The interface between the HTTP handlers and the rest of the node.
 //!
 //! A handler builds an [`Operation`] for one group and passes it to a [`Router`], which finds the group's leader.
-//! Handlers report leaders to clients, but base no decision on them.
+//! Handlers report leaders to clients, but base no decision on them. `node::routing` has the router of a running member.
 
-mod admin_call;
-mod bootstrap_check;
-pub(crate) mod identify;
 mod leaders;
-pub mod local;
-mod recovery_call;
 pub(crate) mod timing;
 
 use std::future::Future;

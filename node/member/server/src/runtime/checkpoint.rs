@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
+use annulus_storage::{Checkpointer, Frozen, Segment};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::driver::Events;
 use super::messages::{LaneEvent, WalCommand};
-use crate::storage::{Checkpointer, Frozen, Segment};
 
 /// Nice value of the thread, from -20 to 19. Higher means lower priority.
 const NICENESS: i32 = 10;

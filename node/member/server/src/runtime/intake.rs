@@ -29,12 +29,12 @@ use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Lane, Writes};
 use annulus_core::message::PeerMessage;
 use annulus_core::time::Instant;
+use annulus_storage::LaneState;
 
 use super::messages::{LaneInput, ReplyTo};
 use super::payload::{self, fits};
 use super::queued::Queued;
 use crate::budgets::LaneBudgets;
-use crate::storage::LaneState;
 
 /// A write is rejected after it has waited for this time, or for half of its timeout.
 const MAX_WAIT: Duration = Duration::from_secs(1);

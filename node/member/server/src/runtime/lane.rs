@@ -10,6 +10,7 @@ use annulus_core::map::{MAX_PARTITIONS, Map};
 use annulus_core::phases::Stopwatch;
 use annulus_core::recovery::Phase;
 use annulus_core::replica::{self, Settings};
+use annulus_storage::{FollowUp, IdentityFile, LaneSpace, OpenedLane};
 use crossbeam_channel::{Sender, bounded};
 use slab::Slab;
 use tokio::sync::mpsc;
@@ -28,7 +29,6 @@ use super::shared::Shared;
 use super::space;
 use super::wal::WalThread;
 use crate::budgets::LaneBudgets;
-use crate::storage::{FollowUp, IdentityFile, LaneSpace, OpenedLane};
 
 /// The settings, storage and channels that a lane starts with.
 pub struct LaneSetup {

@@ -12,9 +12,8 @@ use annulus_core::partition::txn::Pointer;
 use annulus_core::recovery::{GroupCopy, Plan};
 use annulus_core::replica;
 use annulus_core::time::Instant;
+use annulus_storage::{Checkpointed, Error as StorageError, Frozen};
 use tokio::sync::oneshot;
-
-use crate::storage::{Checkpointed, Error as StorageError, Frozen};
 
 /// A lane stops taking inputs when this many rounds are not durable yet. Ticks may still write a little.
 pub(super) const ROUNDS_IN_FLIGHT: usize = 64;

@@ -25,6 +25,7 @@ use annulus_core::phases::Stopwatch;
 use annulus_core::replica::Replica;
 use annulus_core::state::State;
 use annulus_core::time::Instant;
+use annulus_storage::{FollowUp, Frozen, LaneSpace, LaneState, PacingBypass};
 use crossbeam_channel::{Receiver, Sender};
 use slab::Slab;
 use tokio::sync::{mpsc, oneshot};
@@ -37,7 +38,6 @@ use super::links::Links;
 use super::messages::{Found, LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryStep, ReplyTo, WalCommand};
 use super::replies::{ReplyBatch, ReplyQueue, thread_of};
 use super::shared::{LaneGauges, Shared};
-use crate::storage::{self, FollowUp, Frozen, LaneSpace, LaneState, PacingBypass};
 
 /// Minimum sleep of the lane's own thread between checks for due snapshot chunks.
 const STREAM_PAUSE: Duration = Duration::from_millis(2);
@@ -428,7 +428,7 @@ impl Rounds {
         let stuck = self.lane.replicas().find(|replica| replica.is_damaged() && replica.leader().is_some_and(is_older));
         let Some(damage) = stuck.and_then(Replica::damage) else { return Ok(()) };
         let (file, reason) = (format!("lane-{}/state.redb", self.number), damage.reason.clone());
-        Err(LaneFailure::Storage(Box::new(storage::Error::Corrupt { file, offset: 0, reason })))
+        Err(LaneFailure::Storage(Box::new(annulus_storage::Error::Corrupt { file, offset: 0, reason })))
     }
 
     /// Sends the applied map again, in case the map queue was full the first time.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use annulus_core::lane::DiskState;
-
-use crate::storage::WeakVolume;
+use annulus_storage::WeakVolume;
 
 /// Interval between measurements. Large writes also measure the space.
 const PAUSE: Duration = Duration::from_millis(250);

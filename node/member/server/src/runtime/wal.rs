@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use annulus_core::lane::{Durable, Writes};
+use annulus_storage::{Checkpointed, Error, Frozen, IdentityFile, Segment, Wal};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::driver::Events;
 use super::messages::{LaneEvent, WalCommand};
-use crate::storage::{Checkpointed, Error, Frozen, IdentityFile, Segment, Wal};
 
 /// Retry interval on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);

@@ -21,14 +21,14 @@ use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::map::policy::{POLICY_LEVEL, Record, Replace, Stamp};
+use annulus_storage::Disk;
 use tokio::sync::watch;
 use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::Security;
-use crate::node::map_file;
+use crate::map_file;
 use crate::router::Router;
-use crate::storage::Disk;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Time after the start until a member without a majority uses its copy.

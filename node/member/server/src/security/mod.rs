@@ -12,14 +12,13 @@
 //! - No member goes back to a lower version of the policy, not even in a recovery.
 //! - No member with a certificate serves clients before it knows whether there is a policy.
 //!
-//! `steps` and `http::admission` have the invariants of TLS steps, tokens and rights.
+//! `admin_calls::tls_steps` and `http::admission` have the invariants of TLS steps, tokens and rights.
 
 pub(crate) mod audit;
 pub(crate) mod document;
 pub(crate) mod follow;
 pub(crate) mod handshake;
 mod metrics;
-pub(crate) mod steps;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -202,6 +201,11 @@ impl Security {
     /// TLS for requests to the admin ports of other members, if all accept it. So no member without a certificate joins after that.
     pub(crate) fn admin_tls(&self) -> Option<&MemberTls> {
         self.tls.as_ref().filter(|_| self.in_effect().tls.members >= MemberTlsStep::Accept)
+    }
+
+    /// The certificates of this member, whatever the TLS step in effect.
+    pub(crate) fn tls(&self) -> Option<&MemberTls> {
+        self.tls.as_ref()
     }
 
     pub(crate) fn note_tls_peer(&self) {

@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use tokio::task::spawn_blocking;
 
 use super::map_group;
+use crate::admin_calls::tls_steps;
 use crate::http::admission::caller::Caller;
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::json::{from_json, respond, to_json};
@@ -24,7 +25,7 @@ use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
 use crate::security::document::{self, Document};
-use crate::security::{InEffect, follow, steps};
+use crate::security::{InEffect, follow};
 
 /// The body may have white space.
 const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
@@ -168,7 +169,7 @@ fn requirement(document: &Document) -> Option<Requirement> {
 }
 
 async fn check_members<R: Router>(edge: &Edge<R>, from: MemberTlsStep, to: MemberTlsStep) -> Result<(), Problem> {
-    let obstacles = steps::obstacles(&edge.resources.security, &*edge.map()?, from).await;
+    let obstacles = tls_steps::obstacles(&edge.resources.security, &*edge.map()?, from).await;
     if obstacles.is_empty() {
         return Ok(());
     }

@@ -46,7 +46,7 @@ fn status_reports_the_state_of_the_member() {
 fn identify_reads_the_status_of_another_member() {
     admin_port(async |server| {
         let address = server.address.to_string();
-        let identify = || crate::router::identify::fetch(None, &address, Duration::from_secs(10));
+        let identify = || crate::admin_calls::identify::fetch(None, &address, Duration::from_secs(10));
         let expected = Identified {
             id: member(1),
             name: "node-1".to_owned(),

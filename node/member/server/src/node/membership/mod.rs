@@ -28,16 +28,16 @@ use annulus_core::frame::{Advertised, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::map::Map;
 use annulus_core::recovery::{Phase, Rejection};
+use annulus_storage::{Disk, IdentityFile};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use super::disk_space::disk_space;
-use super::map_file;
 use crate::causes::with_causes;
 use crate::config::Config;
+use crate::map_file;
 use crate::router::{BootstrapError, DiskSpace, NodeStatus};
 use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, RecoveryStep, Shared};
-use crate::storage::{Disk, IdentityFile};
 
 /// Retry interval when the inbox of a lane is full.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);

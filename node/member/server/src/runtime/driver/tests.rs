@@ -5,6 +5,7 @@ use annulus_core::lane::{LogBudget, Operation, Refusal, Reply};
 use annulus_core::map::{Map, Member, MemberState};
 use annulus_core::partition::{Change, Condition, Consistency, Key, Outcome, Scan, Write};
 use annulus_core::replica::Settings;
+use annulus_storage::{Directory, Disk, Identity, IdentityFile, Options, open_lane};
 use bytes::Bytes;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 use super::super::{Clock, IoLanes, LaneSetup, Links, ReplyQueue, ReplyTo, Shared, Waiters, WaitsFor, spawn};
 use super::*;
 use crate::budgets::Budgets;
-use crate::storage::{Directory, Disk, Identity, IdentityFile, Options, open_lane};
 
 /// I/O threads that use the lane at once.
 const THREADS: u16 = 3;

@@ -14,14 +14,14 @@ use annulus_access::{MemberSecurity, MemberTlsStep};
 use annulus_core::map::{Map, Member};
 use futures_util::{StreamExt, stream};
 
-use super::Security;
-use crate::router::identify;
+use super::identify;
+use crate::security::Security;
 
 const CONCURRENCY: usize = 128;
 
 /// One sentence for each member that can't leave the step `current` yet.
 pub(crate) async fn obstacles(security: &Security, map: &Map, current: MemberTlsStep) -> Vec<String> {
-    let Some(tls) = &security.tls else {
+    let Some(tls) = security.tls() else {
         return vec![
             "this member has no certificate; start all members with --tls-cert, --tls-key and --tls-ca".to_owned(),
         ];

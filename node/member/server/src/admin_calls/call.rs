@@ -15,17 +15,17 @@ use hyper_util::rt::TokioIo;
 use crate::causes::with_causes;
 use crate::security::handshake;
 
-pub(super) struct Call {
-    pub(super) method: Method,
-    pub(super) path: &'static str,
-    pub(super) body: Bytes,
-    pub(super) timeout: Duration,
-    pub(super) max_response_bytes: usize,
+pub(crate) struct Call {
+    pub(crate) method: Method,
+    pub(crate) path: &'static str,
+    pub(crate) body: Bytes,
+    pub(crate) timeout: Duration,
+    pub(crate) max_response_bytes: usize,
 }
 
 impl Call {
     /// Returns the response, or an error message about the node.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         self,
         tls: Option<&MemberTls>,
         admin_address: &str,

@@ -9,7 +9,8 @@ use annulus_tls::MemberTls;
 use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
 
-use super::{BootstrapError, identify};
+use super::identify;
+use crate::router::{BootstrapError, Identified};
 
 /// Number of members that are checked concurrently.
 const CONCURRENCY: usize = 128;
@@ -17,7 +18,7 @@ const CONCURRENCY: usize = 128;
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Fails if another member of the first map already belongs to a store. Unreachable members are ignored.
-pub(super) async fn check_others(tls: Option<&MemberTls>, map: &Map, here: MemberId) -> Result<(), BootstrapError> {
+pub(crate) async fn check_others(tls: Option<&MemberTls>, map: &Map, here: MemberId) -> Result<(), BootstrapError> {
     let others = map.members.iter().filter(|member| member.id != here);
     let checks = others.map(|member| async move {
         match identify::fetch(tls, &member.admin_address, identify::TIMEOUT).await {
@@ -38,7 +39,7 @@ pub(super) async fn check_others(tls: Option<&MemberTls>, map: &Map, here: Membe
     timeout(TIMEOUT, all).await.unwrap_or(Ok(()))
 }
 
-fn check_member(map: &Map, member: &Member, identity: &super::Identified) -> Result<(), BootstrapError> {
+fn check_member(map: &Map, member: &Member, identity: &Identified) -> Result<(), BootstrapError> {
     match identity.cluster {
         None => Ok(()),
         Some(theirs) if theirs == map.cluster => Err(BootstrapError::Unreachable {
@@ -57,7 +58,6 @@ mod tests {
     use annulus_core::id::ClusterId;
     use annulus_core::map::MemberState;
 
-    use super::super::Identified;
     use super::*;
 
     #[test]

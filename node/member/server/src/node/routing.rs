@@ -24,12 +24,11 @@ use http::{Method, StatusCode};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::admin_call::Call;
-use super::{
-    BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call, timing,
-};
-use crate::node::integrity::IntegrityReader;
-use crate::node::membership::Membership;
+use super::integrity::IntegrityReader;
+use super::membership::Membership;
+use crate::admin_calls::call::Call;
+use crate::admin_calls::{bootstrap_check, identify, recovery_step};
+use crate::router::{BootstrapError, Identified, Leadership, NodeStatus, Router, timing};
 use crate::runtime::{
     Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, Waiting, WaitsFor, payload,
 };
@@ -257,7 +256,7 @@ impl Router for NodeRouter {
 
     async fn recovery_step(&self, at: Option<&str>, request: recovery::Request) -> Result<Survey, String> {
         match at {
-            Some(admin_address) => recovery_call::send(self.parts.security.admin_tls(), admin_address, &request).await,
+            Some(admin_address) => recovery_step::send(self.parts.security.admin_tls(), admin_address, &request).await,
             None => self.parts.membership.recovery_step(request).await,
         }
     }

@@ -8,14 +8,14 @@ use annulus_core::recovery::{Request, Survey};
 use annulus_tls::MemberTls;
 use http::{Method, StatusCode};
 
-use super::admin_call::Call;
+use super::call::Call;
 
 /// A step syncs a few files.
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// More than the largest map with a copy of every group.
 const MAX_SURVEY_BYTES: usize = 8 * 1024 * 1024;
 
-pub(super) async fn send(tls: Option<&MemberTls>, admin_address: &str, request: &Request) -> Result<Survey, String> {
+pub(crate) async fn send(tls: Option<&MemberTls>, admin_address: &str, request: &Request) -> Result<Survey, String> {
     let (path, body) = (Route::AdminRecoveryStep.path(), request.encode());
     let call = Call { method: Method::POST, path, body, timeout: TIMEOUT, max_response_bytes: MAX_SURVEY_BYTES };
     match call.send(tls, admin_address).await? {

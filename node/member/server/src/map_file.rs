@@ -11,9 +11,8 @@ use std::path::Path;
 use annulus_core::codec::{self, Reader, Writer};
 use annulus_core::map::{Map, policy};
 use annulus_core::recovery::Phase;
+use annulus_storage::Disk;
 use bytes::Bytes;
-
-use crate::storage::Disk;
 
 const MAP: File = File { name: "map", magic: b"ANNUMAP\0" };
 const RECOVERY: File = File { name: "recovery", magic: b"ANNUREC\0" };
@@ -139,8 +138,9 @@ impl File {
 
 #[cfg(test)]
 mod tests {
+    use annulus_storage::Directory;
+
     use super::*;
-    use crate::storage::Directory;
 
     #[test]
     fn the_phase_has_its_documented_form() {

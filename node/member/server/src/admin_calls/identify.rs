@@ -13,8 +13,8 @@ use annulus_tls::MemberTls;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 
-use super::Identified;
-use super::admin_call::Call;
+use super::call::Call;
+use crate::router::Identified;
 
 /// Timeout of the whole request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
