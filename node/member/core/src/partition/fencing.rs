@@ -3,22 +3,40 @@
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
+use crate::partition::context::Context;
 use crate::partition::entry::Rules;
+use crate::partition::expiry;
+use crate::partition::expiry::Expiry;
 use crate::partition::fence::{FENCE_KEPT_MS, FENCE_MIN_KEPT_MS, Fence, FenceCheck, MAX_FENCES, MAX_YOUNG_FENCES};
-use crate::partition::machine::{Error, Partition};
-use crate::partition::record::{FENCE_EXPIRY, FenceRecord, expiry_key, fence_key, split_expiry_key};
-use crate::state::State;
+use crate::partition::record::{FENCE_EXPIRY, FenceRecord, Meta, expiry_key, fence_key};
+use crate::partition::table::Error;
 
 /// Reusing a token extends the retention of its fence at most once in this interval.
 const FENCE_RENEWED_AFTER_MS: u64 = 3600 * 1000;
 
-impl Partition {
-    /// Checks a fence, and records its token if it passes.
-    pub(super) fn check_fence(&mut self, state: &mut dyn State, fence: &Fence) -> Result<FenceCheck, Error> {
+/// The fence records of a partition.
+#[derive(Debug)]
+pub(crate) struct Fences {
+    count: u64,
+    /// The partition clock when the machine was loaded. Only for a planted bug.
+    loaded_ms: u64,
+}
+
+impl Fences {
+    pub(super) fn new(meta: &Meta) -> Self {
+        Self { count: meta.fences, loaded_ms: meta.clock_ms }
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Checks the fence of a request, if it has one, and records its token if it passes.
+    pub(super) fn admit(&mut self, context: &mut Context<'_>, fence: Option<&Fence>) -> Result<FenceCheck, Error> {
+        let Some(fence) = fence else { return Ok(FenceCheck::Passed) };
         let key = fence_key(fence.lock.bytes());
-        let known = state.get(self.table, &key)?.map(FenceRecord::decode).transpose();
-        let known = known.map_err(|source| self.damaged(source))?;
-        let deadline_ms = self.meta.clock_ms.saturating_add(FENCE_KEPT_MS);
+        let known = context.table().read(&key, FenceRecord::decode)?;
+        let deadline_ms = context.clock_ms().saturating_add(FENCE_KEPT_MS);
         if !fence.is_held {
             return Ok(FenceCheck::Stale(known.map(|known| known.token)));
         }
@@ -31,32 +49,35 @@ impl Partition {
                 if known.token == fence.token && is_fresh {
                     return Ok(FenceCheck::Passed);
                 }
-                state.delete(self.table, expiry_key(FENCE_EXPIRY, known.deadline_ms, &key));
+                context.delete(expiry_key(FENCE_EXPIRY, known.deadline_ms, &key));
             }
-            None if self.meta.fences >= MAX_FENCES && !self.has_place_for_fence(state)? => return Ok(FenceCheck::Full),
-            None => self.meta.fences += 1,
+            None if self.count >= MAX_FENCES && !self.has_place(context)? => return Ok(FenceCheck::Full),
+            None => self.count += 1,
         }
-        state.put(self.table, expiry_key(FENCE_EXPIRY, deadline_ms, &key), Bytes::new());
-        state.put(self.table, key, FenceRecord { token: fence.token, deadline_ms }.encode());
-        self.next_expiry_ms = self.next_expiry_ms.min(deadline_ms);
+        context.put(expiry_key(FENCE_EXPIRY, deadline_ms, &key), Bytes::new());
+        context.put(key, FenceRecord { token: fence.token, deadline_ms }.encode());
+        context.schedule_expiry(deadline_ms);
         Ok(FenceCheck::Passed)
     }
 
+    /// Removes a record whose expiry record was just removed.
+    pub(super) fn expire(&mut self, context: &mut Context<'_>, record_key: Bytes) {
+        context.delete(record_key);
+        self.count -= 1;
+    }
+
     /// Returns whether a fence can be added beyond [`MAX_FENCES`]. Evicts the oldest fence if it is old enough.
-    fn has_place_for_fence(&mut self, state: &mut dyn State) -> Result<bool, Error> {
-        if self.rules < Rules::Second {
+    fn has_place(&mut self, context: &mut Context<'_>) -> Result<bool, Error> {
+        if context.rules() < Rules::Second {
             return Ok(false);
         }
-        let oldest = self.oldest_expiry(state, FENCE_EXPIRY)?;
-        if let Some((expiry, (deadline_ms, record))) =
-            oldest.and_then(|key| Some((key.clone(), split_expiry_key(&key)?)))
-            && deadline_ms.saturating_sub(FENCE_KEPT_MS).saturating_add(FENCE_MIN_KEPT_MS) <= self.meta.clock_ms
+        if let Some(Expiry { key, deadline_ms, record_key }) = expiry::oldest(context.table(), FENCE_EXPIRY)?
+            && deadline_ms.saturating_sub(FENCE_KEPT_MS).saturating_add(FENCE_MIN_KEPT_MS) <= context.clock_ms()
         {
-            state.delete(self.table, expiry);
-            state.delete(self.table, record);
-            self.meta.fences -= 1;
+            context.delete(key);
+            self.expire(context, record_key);
         }
-        Ok(self.meta.fences < MAX_YOUNG_FENCES)
+        Ok(self.count < MAX_YOUNG_FENCES)
     }
 
     fn forgets(&self, known: &FenceRecord) -> bool {

@@ -8,10 +8,22 @@
 //!                     txn: prepare, decide … ─────┘
 //! ```
 //!
-//! `command` defines the operations on keys, `lock` the locks and `txn` the transactions. `entry` is the log format and
-//! `record` the stored format. `fencing` rejects writes of former lock holders. `moment` keeps earlier states readable,
-//! `restore` loads a backup, and `check` compares the replicas. `keyspace` has the data model of etcd.
-//! `usage` counts the keys under prefixes.
+//! `command` defines the operations on keys, `entry` the log format and `record` the stored format. `machine` passes
+//! entries and reads to the parts. A part reads through a `Table`, and applies an entry through a `Context`. It can
+//! change another part only if it gets that part as an argument.
+//!
+//! | module | part | purpose | also changes |
+//! | --- | --- | --- | --- |
+//! | `keys` | `Keys` | changes and expires values, which `values` reads | `Moments` |
+//! | `idempotency` | `KnownWrites` | keeps the outcomes of writes for retries | |
+//! | `fencing` | `Fences` | rejects writes of former lock holders | |
+//! | `lock` | `Locks` | keeps holders and waiters | |
+//! | `txn` | `Txns` | prepares and finishes transactions | `Keys`, `Fences` |
+//! | `keyspace` | `Directory` | has the data model of etcd | `Moments`, `Restore` |
+//! | `moment` | `Moments` | keeps earlier states readable | |
+//! | `restore` | `Restore` | loads a backup | `Keys` |
+//! | `check` | `Checks` | keeps the tallies with which replicas are compared | |
+//! | `usage` | `Counters`, in `Keys` | counts the keys under prefixes | |
 //!
 //! # Invariants
 //!
@@ -32,25 +44,30 @@
 pub mod check;
 pub mod codec;
 mod command;
+mod context;
 mod current;
 mod entry;
 mod expiry;
 mod fence;
 mod fencing;
+mod idempotency;
+mod keys;
 pub mod keyspace;
 pub mod lock;
 mod machine;
 pub mod moment;
 mod record;
-mod released;
 pub mod restore;
+mod table;
 mod tallies;
 pub mod txn;
 pub mod usage;
-mod write_back;
+mod values;
 
 pub use annulus_types::key::*;
 pub use command::*;
 pub use entry::{Command, Entry, Rules};
 pub use fence::{FENCE_KEPT_MS, Fence, MAX_YOUNG_FENCES};
-pub use machine::{Applied, Error, MAX_PAGE_BYTES, Partition};
+pub use machine::{Applied, Partition};
+pub use table::Error;
+pub use values::MAX_PAGE_BYTES;

@@ -1,93 +1,116 @@
-//! Applies the commands of checks.
+//! Applies the commands of checks, and keeps the tallies.
 
 use std::ops::ControlFlow;
 
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::partition::check::audit::Audit;
 use crate::partition::check::codec::{decode_progress, encode_progress};
 use crate::partition::check::command::{Applied, COUNT_BYTES, Command, Progress, Status, Verdict};
-use crate::partition::machine::{Error, Partition};
-use crate::partition::record::{CHECK_KEY, META, measure};
-use crate::partition::tallies::Counting;
+use crate::partition::context::{Context, Pending, Unwritten};
+use crate::partition::record::{CHECK_KEY, META, Meta, measure};
+use crate::partition::table::{Error, Table};
+use crate::partition::tallies::{Counting, Tallies, is_counted};
 use crate::state::State;
 
 /// Size that a record has for [`COUNT_BYTES`], in addition to its key and value.
 const RECORD_BYTES: usize = 16;
 
-impl Partition {
-    /// Returns the state of the checks.
-    pub fn checks(&self) -> &Progress {
-        &self.checks
+/// The tallies of a partition, and the progress of its checks.
+#[derive(Debug)]
+pub(crate) struct Checks {
+    progress: Progress,
+    /// `None` before the first count.
+    tallies: Option<Tallies>,
+}
+
+impl Checks {
+    pub(crate) fn load(table: Table<'_>, meta: &Meta) -> Result<Self, Error> {
+        Ok(Self { progress: load_progress(table)?, tallies: meta.tallies })
     }
 
-    /// Returns the state of the checks for a client.
-    pub fn check_status(&self) -> Status {
-        let Progress { is_requested, is_running, complete_ms, ref last, .. } = self.checks;
-        let bytes = self.meta.bytes + self.keyspace_bytes();
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub(crate) fn tallies(&self) -> Option<Tallies> {
+        self.tallies
+    }
+
+    /// Returns the tally of the values, if all records are counted.
+    pub(crate) fn complete_tally(&self) -> Option<Tally> {
+        self.tallies.filter(|_| self.progress.uncounted.is_none()).map(|tallies| tallies.values)
+    }
+
+    /// Returns the state of the checks for a client. `bytes` is the size of the partition.
+    pub(crate) fn status(&self, bytes: u64) -> Status {
+        let Progress { is_requested, is_running, complete_ms, ref last, .. } = self.progress;
         Status { is_pending: is_requested || is_running, complete_ms, last: last.clone(), bytes }
     }
 
-    /// Runs `change` on a state that keeps the tallies up to date.
-    pub(in crate::partition) fn counting<T>(
-        &mut self,
-        state: &mut dyn State,
-        change: impl FnOnce(&mut Self, &mut dyn State) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        if self.meta.tallies.is_none() {
-            return change(self, state);
-        }
-        let mut counting = Counting::new(state, self.checks.uncounted.clone(), measure);
-        let result = change(self, &mut counting)?;
-        let change = counting.finish()?;
-        self.meta.tallies.iter_mut().for_each(|tallies| tallies.add(change));
-        Ok(result)
+    /// Returns a state that sums up its changes for [`Self::add_changes`], or `None` if there are no tallies.
+    pub(crate) fn counting<'a>(&self, state: &'a mut dyn State) -> Option<Counting<'a>> {
+        self.tallies.map(|_| Counting::new(state, self.progress.uncounted.clone(), measure))
     }
 
-    pub(in crate::partition) fn apply_check(
-        &mut self,
-        state: &mut dyn State,
-        command: Command,
-    ) -> Result<Applied, Error> {
+    pub(crate) fn add_changes(&mut self, counting: Counting<'_>) -> Result<(), Error> {
+        let change = counting.finish()?;
+        self.tallies.iter_mut().for_each(|tallies| tallies.add(change));
+        Ok(())
+    }
+
+    /// Counts a delayed write, without a read.
+    pub(crate) fn add_unwritten(&mut self, Unwritten { key, old, new }: &Unwritten) {
+        if let Some(tallies) = &mut self.tallies
+            && is_counted(key, self.progress.uncounted.as_deref())
+        {
+            tallies.add(measure(key, new));
+            old.iter().for_each(|old| tallies.remove(measure(key, old)));
+        }
+    }
+
+    /// Applies a command. `bytes` is the size of the partition.
+    pub(crate) fn apply(&mut self, context: &mut Context<'_>, command: Command, bytes: u64) -> Result<Applied, Error> {
         let applied = match command {
-            Command::Count => self.count(state).map(|()| Applied::Counted)?,
+            Command::Count => self.count(context.table()).map(|()| Applied::Counted)?,
             Command::Request => {
-                self.checks.is_requested = true;
-                Applied::Requested(self.check_status())
+                self.progress.is_requested = true;
+                Applied::Requested(self.status(bytes))
             }
             Command::Start => {
-                let checks = &mut self.checks;
-                checks.is_urgent |= std::mem::take(&mut checks.is_requested);
-                checks.is_running = true;
-                Applied::Started { is_urgent: checks.is_urgent }
+                let progress = &mut self.progress;
+                progress.is_urgent |= std::mem::take(&mut progress.is_requested);
+                progress.is_running = true;
+                Applied::Started { is_urgent: progress.is_urgent }
             }
             Command::Finish(verdict) => {
-                self.finish_check(&verdict);
+                self.finish(&verdict);
                 Applied::Finished(verdict)
             }
         };
-        state.put(self.table, Bytes::from_static(CHECK_KEY), encode_progress(&self.checks));
+        context.put(Bytes::from_static(CHECK_KEY), encode_progress(&self.progress));
         Ok(applied)
     }
 
-    fn finish_check(&mut self, verdict: &Verdict) {
-        let checks = &mut self.checks;
-        (checks.is_running, checks.is_urgent) = (false, false);
+    fn finish(&mut self, verdict: &Verdict) {
+        let progress = &mut self.progress;
+        (progress.is_running, progress.is_urgent) = (false, false);
         // The replicas that are repaired now must be checked again.
-        checks.is_requested |= !verdict.different.is_empty();
+        progress.is_requested |= !verdict.different.is_empty();
         if verdict.is_complete() {
-            checks.complete_ms = Some(verdict.at_ms);
+            progress.complete_ms = Some(verdict.at_ms);
         }
         if verdict.is_miscounted {
-            (checks.uncounted, self.meta.tallies) = (Progress::default().uncounted, None);
+            (progress.uncounted, self.tallies) = (Progress::default().uncounted, None);
         }
-        checks.last = Some(verdict.clone());
+        progress.last = Some(verdict.clone());
     }
 
-    fn count(&mut self, state: &dyn State) -> Result<(), Error> {
-        let Some(from) = self.checks.uncounted.take() else { return Ok(()) };
-        let (tallies, next, mut bytes) = (self.meta.tallies.get_or_insert_default(), &mut self.checks.uncounted, 0);
-        Ok(state.range(self.table, &from, None, &mut |key, value| {
+    fn count(&mut self, table: Table<'_>) -> Result<(), Error> {
+        let Some(from) = self.progress.uncounted.take() else { return Ok(()) };
+        let (tallies, next, mut bytes) = (self.tallies.get_or_insert_default(), &mut self.progress.uncounted, 0);
+        Ok(table.range(&from, None, &mut |key, value| {
             if bytes >= COUNT_BYTES {
                 *next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
@@ -98,23 +121,18 @@ impl Partition {
         })?)
     }
 
-    pub(in crate::partition) fn load_checks(&self, state: &dyn State) -> Result<Progress, Error> {
-        let progress = state.get(self.table, CHECK_KEY)?.map(decode_progress).transpose();
-        Ok(progress.map_err(|source| self.damaged(source))?.unwrap_or_default())
-    }
-
     /// Panics if the tallies do not match the records. Tests make a replica differ with a record of kind 0xfe.
-    pub(in crate::partition) fn check_tallies(&self, state: &dyn State) -> Result<(), Error> {
-        assert_eq!(self.load_checks(state)?, self.checks, "the progress of checks matches its record");
+    pub(crate) fn check(&self, table: Table<'_>, meta: Meta, pending: &Pending) -> Result<(), Error> {
+        assert_eq!(load_progress(table)?, self.progress, "the progress of checks matches its record");
         let (mut audit, mut is_changed) = (Audit::default(), false);
         // The stored meta record may be outdated. Then use the one in memory, and read from the next key.
-        let from: &[u8] = if self.has_unwritten {
-            audit.add(&[META], &self.meta.encode());
+        let from: &[u8] = if pending.has_unwritten() {
+            audit.add(&[META], &meta.encode());
             &[META, 0]
         } else {
             &[]
         };
-        state.range(self.table, from, None, &mut |key, value| {
+        table.range(from, None, &mut |key, value| {
             is_changed |= key[0] == 0xfe;
             audit.add(key, value);
             ControlFlow::Continue(())
@@ -122,4 +140,8 @@ impl Partition {
         assert!(is_changed || audit.finding().is_consistent, "the tallies match the records");
         Ok(())
     }
+}
+
+fn load_progress(table: Table<'_>) -> Result<Progress, Error> {
+    Ok(table.read(CHECK_KEY, decode_progress)?.unwrap_or_default())
 }

@@ -1,138 +1,117 @@
 //! Applies the commands of keyspaces, and schedules their background work.
 
-use std::ops::ControlFlow;
-
 use annulus_types::keyspace::{MAX_PER_PARTITION, Name, Settings};
-use bytes::Bytes;
 
+use crate::partition::context::Context;
 use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::editor::Editor;
+use crate::partition::keyspace::load::Loader;
 use crate::partition::keyspace::plan::Stop;
 use crate::partition::keyspace::read::Budget;
-use crate::partition::keyspace::record::{KEYSPACE, keyspace_key};
+use crate::partition::keyspace::record::keyspace_key;
 use crate::partition::keyspace::request::{Command, Scan};
 use crate::partition::keyspace::response::{Applied, Failure, Output, Response};
 use crate::partition::keyspace::summary::{Keyspace, Stage};
-use crate::partition::machine::{Error, Partition};
+use crate::partition::moment::apply::Moments;
 use crate::partition::restore::VERSION_GAP;
-use crate::state::State;
+use crate::partition::restore::apply::Restore;
+use crate::partition::table::Error;
 
-impl Partition {
-    /// Applies a command whose entry has this version.
-    pub(in crate::partition) fn apply_keyspace(
-        &mut self,
-        state: &mut dyn State,
-        version: u64,
-        name: &Name,
-        command: &Command,
-    ) -> Result<Applied, Error> {
-        let mut scans = Vec::new();
-        let result = match (self.keyspaces.get(name), command) {
-            (_, Command::Load(load)) => Stop::split(self.apply_load(state, version, name, load).map(Output::Load))?,
-            (None, Command::Create(settings)) => self.create_keyspace(version, name, *settings),
-            (None, _) => Err(Failure::NoKeyspace),
-            (Some(keyspace), _) if keyspace.blocks(command) => Err(Failure::Blocked),
-            (Some(&Keyspace { id, .. }), _) => {
-                Stop::split(self.edit_keyspace(state, id, &mut Budget::of_entry()).apply(command, &mut scans))?
+pub(crate) fn apply_keyspace(
+    context: &mut Context<'_>,
+    directory: &mut Directory,
+    moments: &mut Moments,
+    restore: &mut Restore,
+    name: &Name,
+    command: &Command,
+) -> Result<Applied, Error> {
+    let mut scans = Vec::new();
+    let result = match (directory.get(name), command) {
+        (_, Command::Load(load)) => {
+            Stop::split(Loader::new(context, directory).apply(moments, restore, name, load).map(Output::Load))?
+        }
+        (None, Command::Create(settings)) => create_keyspace(context, directory, name, *settings),
+        (None, _) => Err(Failure::NoKeyspace),
+        (Some(keyspace), _) if keyspace.blocks(command) => Err(Failure::Blocked),
+        (Some(&Keyspace { id, .. }), _) => {
+            Stop::split(Editor::new(context, directory.edit(id), moments).apply(command, &mut scans))?
+        }
+    };
+    if matches!((command, &result), (Command::Delete, Ok(_))) {
+        directory.delete(name);
+        context.schedule_expiry(0);
+    }
+    let keyspace = directory.get(name);
+    context.schedule_expiry(keyspace.map_or(u64::MAX, Keyspace::next_work_ms));
+    Ok(Applied { response: Response { header: keyspace.map(Keyspace::header).unwrap_or_default(), result }, scans })
+}
+
+fn create_keyspace(
+    context: &mut Context<'_>,
+    directory: &mut Directory,
+    name: &Name,
+    settings: Settings,
+) -> Result<Output, Failure> {
+    Loader::new(context, directory).claim_name(name)?;
+    let version = context.version();
+    let mut keyspace = Keyspace::new(version, name, settings, context.clock_ms());
+    if version >= VERSION_GAP {
+        // A restore or a recovery may have lost a keyspace with this name. Its revisions were below this version.
+        keyspace.restart_at(version);
+    }
+    let status = keyspace.status();
+    directory.insert(keyspace, None);
+    context.delay_write();
+    Ok(Output::Status(status.into()))
+}
+
+/// Does a portion of the work that is due. The keyspaces share the budget of the entry.
+pub(crate) fn maintain_keyspaces(
+    context: &mut Context<'_>,
+    directory: &mut Directory,
+    moments: &mut Moments,
+    elected_ms: u64,
+) -> Result<(), Error> {
+    let due = directory.all().filter(|keyspace| keyspace.next_work_ms() <= context.clock_ms());
+    let due: Vec<u64> = due.map(|keyspace| keyspace.id).take(MAX_PER_PARTITION).collect();
+    for &id in &due {
+        let budget = Budget(Budget::of_entry().0 / due.len());
+        let mut editor = Editor { budget, ..Editor::new(context, directory.edit(id), moments) };
+        match editor.keyspace.stage.clone() {
+            Stage::Active => {
+                editor.continue_revision()?;
+                editor.expire_leases(elected_ms)?;
+                editor.compact_itself()?;
             }
-        };
-        if matches!((command, &result), (Command::Delete, Ok(_))) {
-            self.keyspaces.delete(name);
-            self.next_expiry_ms = 0;
-        }
-        let keyspace = self.keyspaces.get(name);
-        self.next_expiry_ms = self.next_expiry_ms.min(keyspace.map_or(u64::MAX, Keyspace::next_work_ms));
-        Ok(Applied { response: Response { header: keyspace.map(Keyspace::header).unwrap_or_default(), result }, scans })
-    }
-
-    fn create_keyspace(&mut self, version: u64, name: &Name, settings: Settings) -> Result<Output, Failure> {
-        self.claim_name(name)?;
-        let mut keyspace = Keyspace::new(version, name, settings, self.meta.clock_ms);
-        if version >= VERSION_GAP {
-            // A restore or a recovery may have lost a keyspace with this name. Its revisions were below this version.
-            keyspace.restart_at(version);
-        }
-        let status = keyspace.status();
-        self.keyspaces.insert(keyspace, None);
-        self.has_unwritten = true;
-        Ok(Output::Status(status.into()))
-    }
-
-    pub(super) fn edit_keyspace<'a>(
-        &'a mut self,
-        state: &'a mut dyn State,
-        id: u64,
-        budget: &'a mut Budget,
-    ) -> Editor<'a> {
-        self.has_unwritten = true;
-        Editor {
-            state,
-            table: self.table,
-            keyspace: self.keyspaces.edit(id),
-            budget,
-            clock_ms: self.meta.clock_ms,
-            rules: self.rules,
-            moments: &mut self.moments,
-        }
-    }
-
-    /// Does a portion of the work that is due. The keyspaces share the budget of the entry.
-    pub(in crate::partition) fn maintain_keyspaces(&mut self, state: &mut dyn State) -> Result<(), Error> {
-        let due = self.keyspaces.all().filter(|keyspace| keyspace.next_work_ms() <= self.meta.clock_ms);
-        let due: Vec<u64> = due.map(|keyspace| keyspace.id).take(MAX_PER_PARTITION).collect();
-        let elected_ms = self.meta.leases_from_ms;
-        for &id in &due {
-            let mut budget = Budget(Budget::of_entry().0 / due.len());
-            let mut editor = self.edit_keyspace(state, id, &mut budget);
-            match editor.keyspace.stage.clone() {
-                Stage::Active => {
-                    editor.continue_revision()?;
-                    editor.expire_leases(elected_ms)?;
-                    editor.compact_itself()?;
-                }
-                Stage::Loading(_) => editor.keyspace.stage = Stage::REMOVED,
-                Stage::Removed(_) if !editor.keyspace.captures.is_empty() => editor.continue_revision()?,
-                Stage::Removed(from) => {
-                    if editor.remove_records(from)? {
-                        self.keyspaces.forget(id);
-                        state.delete(self.table, keyspace_key(id));
-                    }
+            Stage::Loading(_) => editor.keyspace.stage = Stage::REMOVED,
+            Stage::Removed(_) if !editor.keyspace.captures.is_empty() => editor.continue_revision()?,
+            Stage::Removed(from) => {
+                if editor.remove_records(from)? {
+                    directory.forget(id);
+                    context.delete(keyspace_key(id));
                 }
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Returns the time at which a keyspace next needs an `Expire` entry. It is 0 while one has unfinished work.
-    pub fn next_keyspace_work_ms(&self) -> u64 {
-        self.keyspaces.all().map(Keyspace::next_work_ms).min().unwrap_or(u64::MAX)
+/// Completes the unfinished revisions, and raises all revisions to at least the version of the context.
+pub(crate) fn raise_revisions(
+    context: &mut Context<'_>,
+    directory: &mut Directory,
+    moments: &mut Moments,
+) -> Result<(), Error> {
+    for id in directory.active().map(|keyspace| keyspace.id).collect::<Vec<_>>() {
+        let keyspace = directory.edit(id);
+        while keyspace.unfinished.is_some() {
+            Editor::new(context, keyspace, moments).continue_revision()?;
+        }
+        keyspace.restart_at(context.version().max(keyspace.revision + VERSION_GAP));
+        context.delay_write();
+        context.schedule_expiry(0);
     }
-
-    /// Raises the revisions after a recovery, above all that the lost members can have returned. The new log starts at `index`.
-    pub fn recover_keyspaces(&mut self, state: &mut dyn State, index: u64) -> Result<(), Error> {
-        let first_revision = self.version_at(index);
-        let ids: Vec<u64> = self.keyspaces.active().map(|keyspace| keyspace.id).collect();
-        self.counting(state, |partition, state| {
-            for id in ids {
-                while partition.keyspaces.edit(id).unfinished.is_some() {
-                    partition.edit_keyspace(state, id, &mut Budget::of_entry()).continue_revision()?;
-                }
-                let keyspace = partition.keyspaces.edit(id);
-                keyspace.restart_at(first_revision.max(keyspace.revision + VERSION_GAP));
-                (partition.has_unwritten, partition.next_expiry_ms) = (true, 0);
-            }
-            Ok(())
-        })
-    }
-
-    pub(in crate::partition) fn load_keyspaces(&self, state: &dyn State) -> Result<Directory, Error> {
-        let (mut directory, mut result) = (Directory::default(), Ok(()));
-        state.range(self.table, &[KEYSPACE], Some(&[KEYSPACE + 1]), &mut |_, record| {
-            result = result.and_then(|()| directory.load(Bytes::copy_from_slice(record)));
-            ControlFlow::Continue(())
-        })?;
-        result.map(|()| directory).map_err(|source| self.damaged(source))
-    }
+    Ok(())
 }
 
 impl Keyspace {
@@ -141,7 +120,7 @@ impl Keyspace {
         self.unfinished.is_some() && matches!(command, Command::Txn(_) | Command::Revoke(_))
     }
 
-    fn next_work_ms(&self) -> u64 {
+    pub(super) fn next_work_ms(&self) -> u64 {
         match self.stage {
             Stage::Active if self.unfinished.is_none() => self.next_lease_ms.min(self.next_compaction_ms()),
             Stage::Loading(loading) => loading.deadline_ms,
@@ -165,7 +144,9 @@ impl Editor<'_> {
             Command::Load(_) => unreachable!("the caller applies loads"),
             Command::Delete => Output::Status(self.keyspace.status().into()),
             Command::Txn(txn) => Output::Txn(self.txn(txn, scans)?),
-            Command::Compact(revision) => self.keyspace.compact(*revision, self.clock_ms).map(|()| Output::Done)?,
+            Command::Compact(revision) => {
+                self.keyspace.compact(*revision, self.context.clock_ms()).map(|()| Output::Done)?
+            }
             Command::Grant { lease, ttl_ms } => self.grant(*lease, *ttl_ms).map(|()| Output::Done)?,
             Command::Revoke(lease) => Output::Txn(self.revoke(*lease)?),
             Command::KeepAlive(leases) => {

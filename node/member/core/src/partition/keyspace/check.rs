@@ -7,6 +7,9 @@ use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::codec;
+use crate::partition::context::Pending;
+use crate::partition::keyspace::directory::Directory;
+use crate::partition::keyspace::export::check_captures;
 use crate::partition::keyspace::model::Position;
 use crate::partition::keyspace::read::Records;
 use crate::partition::keyspace::record::{
@@ -14,33 +17,37 @@ use crate::partition::keyspace::record::{
     attached_key, content_key, deadline_key, has_shortcut, shortcut_key, size_of_change, take_number, tally_of,
 };
 use crate::partition::keyspace::summary::{Keyspace, Stage};
-use crate::partition::machine::{Error, Partition};
-use crate::state::State;
+use crate::partition::moment::apply::Moments;
+use crate::partition::table::{Error, Table};
 
-impl Partition {
-    /// Panics if the records of a keyspace are inconsistent.
-    pub(in crate::partition) fn check_keyspaces(&self, state: &dyn State) -> Result<(), Error> {
-        if !self.has_unwritten {
-            assert!(self.load_keyspaces(state)?.all().eq(self.keyspaces.all()), "keyspaces match their records");
-        }
-        assert!(self.next_expiry_ms <= self.next_keyspace_work_ms(), "the work of keyspaces is scheduled");
-        state.range(self.table, &[CONTENT], Some(&[CONTENT + 1]), &mut |key, _| {
-            let is_owner = |keyspace: &Keyspace| key[1..].starts_with(&keyspace.id.to_be_bytes());
-            assert!(self.keyspaces.all().any(is_owner), "every record has a keyspace");
-            ControlFlow::Continue(())
-        })?;
-        for keyspace in self.keyspaces.all().filter(|keyspace| keyspace.stage == Stage::Active) {
-            assert!(keyspace.floor <= keyspace.compacted && keyspace.compacted <= keyspace.revision, "{keyspace:?}");
-            let records = Records { state, table: self.table, id: keyspace.id };
-            let mut heads = BTreeMap::new();
-            visit(records, HEAD, |key, record| Current::decode(record).map(|head| heads.insert(key.to_vec(), head)))?;
-            check_leases(records, keyspace, &heads)?;
-            check_changes(records, keyspace, heads)?;
-            let has_operations = !keys_of(records, OPERATIONS)?.is_empty();
-            assert_eq!(has_operations, keyspace.is_revoking(0), "only an unfinished transaction has operations");
-        }
-        self.check_captures(state)
+/// Panics if the records of a keyspace are inconsistent.
+pub(crate) fn check_keyspaces(
+    table: Table<'_>,
+    directory: &Directory,
+    moments: &Moments,
+    pending: &Pending,
+    clock_ms: u64,
+) -> Result<(), Error> {
+    if !pending.has_unwritten() {
+        assert!(Directory::load(table)?.all().eq(directory.all()), "keyspaces match their records");
     }
+    assert!(pending.next_expiry_ms() <= directory.next_work_ms(), "the work of keyspaces is scheduled");
+    table.visit_kind(CONTENT, &mut |key, _| {
+        let is_owner = |keyspace: &Keyspace| key[1..].starts_with(&keyspace.id.to_be_bytes());
+        assert!(directory.all().any(is_owner), "every record has a keyspace");
+        ControlFlow::Continue(())
+    })?;
+    for keyspace in directory.all().filter(|keyspace| keyspace.stage == Stage::Active) {
+        assert!(keyspace.floor <= keyspace.compacted && keyspace.compacted <= keyspace.revision, "{keyspace:?}");
+        let records = Records { table, id: keyspace.id };
+        let mut heads = BTreeMap::new();
+        visit(records, HEAD, |key, record| Current::decode(record).map(|head| heads.insert(key.to_vec(), head)))?;
+        check_leases(records, keyspace, &heads)?;
+        check_changes(records, keyspace, heads)?;
+        let has_operations = !keys_of(records, OPERATIONS)?.is_empty();
+        assert_eq!(has_operations, keyspace.is_revoking(0), "only an unfinished transaction has operations");
+    }
+    check_captures(table, directory, moments, clock_ms)
 }
 
 fn check_changes(

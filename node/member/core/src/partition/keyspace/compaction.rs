@@ -24,7 +24,7 @@ use crate::partition::keyspace::record::{
 };
 use crate::partition::keyspace::response::Failure;
 use crate::partition::keyspace::summary::{Keyspace, Sample, Stage};
-use crate::partition::machine::Error;
+use crate::partition::table::Error;
 
 /// Minimum time for which compacted revisions stay stored.
 const GRACE_MS: u64 = 30_000;
@@ -118,7 +118,7 @@ impl Keyspace {
 impl Editor<'_> {
     /// Compacts old revisions, and removes a portion of them.
     pub(super) fn compact_itself(&mut self) -> Result<(), Error> {
-        let (keyspace, clock_ms) = (&mut *self.keyspace, self.clock_ms);
+        let (keyspace, clock_ms) = (&mut *self.keyspace, self.context.clock_ms());
         if keyspace.next_sample_ms().is_some_and(|at_ms| at_ms <= clock_ms) {
             keyspace.samples.push(Sample { revision: keyspace.revision, clock_ms });
             keyspace.sampled_ms = clock_ms;
@@ -151,7 +151,7 @@ impl Editor<'_> {
         self.keyspace.swept = next;
         for (key, head, previous) in changes {
             if has_shortcut(&head) {
-                self.state.delete(self.table, shortcut_key(id, &key, head.position));
+                self.context.delete(shortcut_key(id, &key, head.position));
             }
             if (1..floor).contains(&previous.position.revision) {
                 self.remove_change(&key, &previous)?;
@@ -159,7 +159,7 @@ impl Editor<'_> {
             if !head.exists() && head.position.revision < floor {
                 self.remove_change(&key, &head)?;
                 if self.records().current(&key)?.head == head {
-                    self.state.delete(self.table, head_key(id, &key));
+                    self.context.delete(head_key(id, &key));
                 }
             }
         }
@@ -169,8 +169,8 @@ impl Editor<'_> {
     /// Removes a change of the history, unless that has been done.
     fn remove_change(&mut self, key: &[u8], head: &Head) -> Result<(), Error> {
         let record_key = change_key(self.keyspace.id, head.position);
-        if self.state.get(self.table, &record_key)?.is_some() {
-            self.state.delete(self.table, record_key);
+        if self.context.table().get(&record_key)?.is_some() {
+            self.context.delete(record_key);
             self.keyspace.history_bytes -= size_of_change(key, head);
         }
         Ok(())
@@ -180,7 +180,7 @@ impl Editor<'_> {
     pub(super) fn remove_records(&mut self, from: Bytes) -> Result<bool, Error> {
         let (id, mut keys, mut next) = (self.keyspace.id, Vec::new(), None);
         let (from, to) = (from.max(content_key(id, 0, &[])), content_key(id, u8::MAX, &[]));
-        self.state.range(self.table, &from, Some(&to), &mut |key, record| {
+        self.context.table().range(&from, Some(&to), &mut |key, record| {
             if self.budget.is_spent() {
                 next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
@@ -189,7 +189,7 @@ impl Editor<'_> {
             keys.push(Bytes::copy_from_slice(key));
             ControlFlow::Continue(())
         })?;
-        keys.into_iter().for_each(|key| self.state.delete(self.table, key));
+        keys.into_iter().for_each(|key| self.context.delete(key));
         let Some(next) = next else { return Ok(true) };
         self.keyspace.stage = Stage::Removed(next);
         Ok(false)

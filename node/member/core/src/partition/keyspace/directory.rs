@@ -1,14 +1,19 @@
 //! The keyspaces of a partition, in memory. Their records change with every write, so they are written only when the state needs them.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
+use annulus_types::id::MomentId;
 use annulus_types::keyspace::Name;
 use bytes::Bytes;
 
 use crate::codec;
-use crate::partition::keyspace::record::keyspace_key;
-use crate::partition::keyspace::summary::{Keyspace, Loading, Stage};
-use crate::partition::txn::Unwritten;
+use crate::partition::context::{Context, Unwritten};
+use crate::partition::keyspace::record::{KEYSPACE, keyspace_key};
+use crate::partition::keyspace::request::{Command, LoadMode};
+use crate::partition::keyspace::response::{Failure, Header, Response, Status};
+use crate::partition::keyspace::summary::{Capture, Keyspace, Loading, Stage};
+use crate::partition::table::{Error, Table};
 
 /// All keyspaces that have records.
 #[derive(Debug, Default)]
@@ -27,8 +32,17 @@ struct Slot {
 }
 
 impl Directory {
+    pub(crate) fn load(table: Table<'_>) -> Result<Self, Error> {
+        let (mut directory, mut result) = (Self::default(), Ok(()));
+        table.visit_kind(KEYSPACE, &mut |_, record| {
+            result = result.and_then(|()| directory.add_stored(Bytes::copy_from_slice(record)));
+            ControlFlow::Continue(())
+        })?;
+        result.map(|()| directory).map_err(|source| table.damaged(source))
+    }
+
     /// Adds a stored keyspace.
-    pub(super) fn load(&mut self, record: Bytes) -> codec::Result<()> {
+    fn add_stored(&mut self, record: Bytes) -> codec::Result<()> {
         self.insert(Keyspace::decode(record.clone())?, Some(record));
         Ok(())
     }
@@ -89,6 +103,72 @@ impl Directory {
     /// Returns all keyspaces, ordered by id.
     pub(super) fn all(&self) -> impl Iterator<Item = &Keyspace> {
         self.slots.values().map(|slot| &slot.keyspace)
+    }
+
+    /// Returns the keyspaces, ordered by name.
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = Status> {
+        self.active().map(Keyspace::status)
+    }
+
+    /// Returns the header of a keyspace.
+    pub(crate) fn header(&self, name: &Name) -> Option<Header> {
+        self.get(name).map(Keyspace::header)
+    }
+
+    /// Returns the size of all keyspaces, with their histories.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.active().map(|keyspace| keyspace.bytes + keyspace.history_bytes).sum()
+    }
+
+    /// Returns the size of the keys and values in keyspaces, including those that the store's restore has loaded.
+    pub(crate) fn content_bytes(&self) -> u64 {
+        let loads = self.loads().filter(|(_, loading)| loading.mode == LoadMode::Store);
+        self.active().chain(loads.map(|(keyspace, _)| keyspace)).map(Keyspace::content_bytes).sum()
+    }
+
+    /// Whether there is a keyspace, also one that is being loaded or removed.
+    pub(crate) fn has_keyspaces(&self) -> bool {
+        self.all().next().is_some()
+    }
+
+    /// Whether any keyspace has a lease.
+    pub(crate) fn has_leases(&self) -> bool {
+        self.active().any(|keyspace| keyspace.leases > 0)
+    }
+
+    /// Returns the time at which a keyspace next needs an `Expire` entry. It is 0 while one has unfinished work.
+    pub(crate) fn next_work_ms(&self) -> u64 {
+        self.all().map(Keyspace::next_work_ms).min().unwrap_or(u64::MAX)
+    }
+
+    /// Returns the response to a command that would be blocked now. It needs no log entry.
+    pub(crate) fn blocked_response(&self, name: &Name, command: &Command) -> Option<Response> {
+        let puts = || matches!(command, Command::Txn(_)) && command.added_bytes().is_some();
+        let keyspace =
+            self.get(name).filter(|keyspace| keyspace.blocks(command) || keyspace.blocks_puts() && puts())?;
+        Some(Response { header: keyspace.header(), result: Err(Failure::Blocked) })
+    }
+
+    /// Adds all keyspaces to a new moment. Returns their number, and the size of their keys and values.
+    pub(crate) fn capture(&mut self, context: &mut Context<'_>, moment: MomentId) -> (u32, u64) {
+        let (mut count, mut bytes) = (0, 0);
+        for id in self.active().map(|keyspace| keyspace.id).collect::<Vec<_>>() {
+            let keyspace = self.edit(id);
+            keyspace.captures.push(Capture { moment, summary: None });
+            keyspace.complete_captures();
+            (count, bytes) = (count + 1, bytes + keyspace.content_bytes());
+            context.delay_write();
+        }
+        (count, bytes)
+    }
+
+    /// Removes the captures of a moment that has ended.
+    pub(crate) fn release(&mut self, context: &mut Context<'_>, moment: MomentId) {
+        let captured = self.all().filter(|keyspace| keyspace.capture(moment).is_some());
+        for id in captured.map(|keyspace| keyspace.id).collect::<Vec<_>>() {
+            self.edit(id).captures.retain(|capture| capture.moment != moment);
+            context.delay_write();
+        }
     }
 
     /// Returns the records that the state lacks. The caller writes them.

@@ -3,7 +3,7 @@
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
-use crate::partition::entry::Rules;
+use crate::partition::context::Context;
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
 use crate::partition::keyspace::read::{Budget, Records};
 use crate::partition::keyspace::record::{
@@ -11,22 +11,18 @@ use crate::partition::keyspace::record::{
     tally_of,
 };
 use crate::partition::keyspace::summary::{Keyspace, Unfinished};
-use crate::partition::machine::Error;
-use crate::partition::moment::Moment;
-use crate::state::{State, TableId};
+use crate::partition::moment::apply::Moments;
+use crate::partition::table::Error;
 
 /// A delete continues in the next entry when it has saved this many bytes for moments.
 const SAVED_BYTES: usize = 4 << 20;
 
 /// A keyspace while an entry is applied.
 pub(super) struct Editor<'a> {
-    pub(super) state: &'a mut dyn State,
-    pub(super) table: TableId,
+    pub(super) context: Context<'a>,
     pub(super) keyspace: &'a mut Keyspace,
-    pub(super) budget: &'a mut Budget,
-    pub(super) clock_ms: u64,
-    pub(super) rules: Rules,
-    pub(super) moments: &'a mut [Moment],
+    pub(super) budget: Budget,
+    pub(super) moments: &'a mut Moments,
 }
 
 /// Returns the work of writing or removing a record of this size. An entry has room for about 1,000 small ones, or 4 MiB.
@@ -34,13 +30,19 @@ pub(super) fn work_of_write(bytes: usize) -> usize {
     64 + bytes / 64
 }
 
-impl Editor<'_> {
+impl<'a> Editor<'a> {
+    /// Starts to change a keyspace, with the budget of a whole entry.
+    pub(super) fn new(context: &'a mut Context<'_>, keyspace: &'a mut Keyspace, moments: &'a mut Moments) -> Self {
+        context.delay_write();
+        Self { context: context.reborrow(), keyspace, budget: Budget::of_entry(), moments }
+    }
+
     pub(super) fn records(&self) -> Records<'_> {
-        Records { state: self.state, table: self.table, id: self.keyspace.id }
+        Records { table: self.context.table(), id: self.keyspace.id }
     }
 
     pub(super) fn records_and_budget(&mut self) -> (Records<'_>, &mut Budget) {
-        (Records { state: self.state, table: self.table, id: self.keyspace.id }, self.budget)
+        (Records { table: self.context.table(), id: self.keyspace.id }, &mut self.budget)
     }
 
     /// Starts the next revision, for the revocation of a lease, or with 0 for a transaction.
@@ -68,8 +70,8 @@ impl Editor<'_> {
     pub(super) fn change(&mut self, key: &[u8], current: Current, head: Head, value: &[u8]) -> Result<usize, Error> {
         let saved_bytes = self.save_key(key, &current.head, &head)?;
         self.budget.spend(work_of_write(saved_bytes) - work_of_write(0));
-        let Self { state, table, keyspace, .. } = self;
-        let (table, id, previous) = (*table, keyspace.id, current.head);
+        let Self { context, keyspace, .. } = self;
+        let (id, previous) = (keyspace.id, current.head);
         if previous.exists() {
             keyspace.tally -= Tally::new(1, current.hash);
             keyspace.bytes -= size_of_change(key, &previous);
@@ -80,16 +82,16 @@ impl Editor<'_> {
         let counter = if head.exists() { &mut keyspace.bytes } else { &mut keyspace.history_bytes };
         *counter += size_of_change(key, &head);
 
-        state.put(table, head_key(id, key), Current { head, hash: tally.hash }.encode());
-        state.insert(table, change_key(id, head.position), Change { head, previous, key, value }.encode());
+        context.put(head_key(id, key), Current { head, hash: tally.hash }.encode());
+        context.insert(change_key(id, head.position), Change { head, previous, key, value }.encode());
         if has_shortcut(&head) {
-            state.insert(table, shortcut_key(id, key, head.position), encode_head(&previous));
+            context.insert(shortcut_key(id, key, head.position), encode_head(&previous));
         }
         if previous.lease != head.lease && previous.lease != 0 {
-            state.delete(table, attached_key(id, previous.lease, key));
+            context.delete(attached_key(id, previous.lease, key));
         }
         if previous.lease != head.lease && head.lease != 0 {
-            state.insert(table, attached_key(id, head.lease, key), Bytes::new());
+            context.insert(attached_key(id, head.lease, key), Bytes::new());
         }
         Ok(saved_bytes)
     }

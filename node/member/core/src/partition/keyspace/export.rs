@@ -10,12 +10,14 @@ use annulus_types::record::{LIST_BYTES, Record};
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
+use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::read::Records;
 use crate::partition::keyspace::record::{HEAD, LEASE, Lease, content_key, saved_key, take_head, take_number};
 use crate::partition::keyspace::summary::Keyspace;
-use crate::partition::machine::{Error, Partition};
-use crate::partition::moment::{RecordsQuery, Response, read_batch};
-use crate::state::State;
+use crate::partition::moment::apply::Moments;
+use crate::partition::moment::read::batch_of;
+use crate::partition::moment::{RecordsQuery, Response};
+use crate::partition::table::{Error, Table};
 
 /// The kind of the summary in the start of a page.
 const SUMMARY: u8 = 0;
@@ -42,59 +44,61 @@ struct Rows<'a> {
     since: Option<MomentId>,
 }
 
-impl Partition {
-    /// Returns a page of a moment's keyspaces. It ends with the record that reaches `max_bytes`.
-    pub fn moment_keyspaces(
-        &self,
-        state: &dyn State,
-        query: &RecordsQuery,
-        clock_ms: u64,
-        max_bytes: usize,
-    ) -> Result<Response, Error> {
-        let version = |id| self.readable(id, clock_ms).map(|moment| moment.version);
-        if version(query.since.unwrap_or(query.id)).zip(version(query.id)).is_none_or(|(since, later)| since > later) {
-            return Ok(Response::Gone);
-        }
-        let captures = self.keyspaces.all().flat_map(|keyspace| &keyspace.captures);
-        let mut unfinished = captures.filter(|capture| capture.summary.is_none());
-        if unfinished.any(|capture| capture.moment == query.id || Some(capture.moment) == query.since) {
-            return Ok(Response::Throttled { wait_us: UNFINISHED_WAIT_US });
-        }
-        let mut page = Page { records: Vec::new(), room: max_bytes.clamp(1, LIST_BYTES) };
-        for keyspace in self.keyspaces.all() {
-            if let Some(next) =
-                page.add_keyspace(Records { state, table: self.table, id: keyspace.id }, keyspace, query)?
-            {
-                return Ok(Response::Records { records: page.records, next: Some(next) });
-            }
-        }
-        Ok(Response::Records { records: page.records, next: None })
+/// Returns a page of a moment's keyspaces. It ends with the record that reaches `max_bytes`.
+pub(crate) fn read_page(
+    table: Table<'_>,
+    directory: &Directory,
+    moments: &Moments,
+    query: &RecordsQuery,
+    clock_ms: u64,
+    max_bytes: usize,
+) -> Result<Response, Error> {
+    let version = |id| moments.readable(id, clock_ms).map(|moment| moment.version);
+    if version(query.since.unwrap_or(query.id)).zip(version(query.id)).is_none_or(|(since, later)| since > later) {
+        return Ok(Response::Gone);
     }
+    let captures = directory.all().flat_map(|keyspace| &keyspace.captures);
+    let mut unfinished = captures.filter(|capture| capture.summary.is_none());
+    if unfinished.any(|capture| capture.moment == query.id || Some(capture.moment) == query.since) {
+        return Ok(Response::Throttled { wait_us: UNFINISHED_WAIT_US });
+    }
+    let mut page = Page { records: Vec::new(), room: max_bytes.clamp(1, LIST_BYTES) };
+    for keyspace in directory.all() {
+        if let Some(next) = page.add_keyspace(Records { table, id: keyspace.id }, keyspace, query)? {
+            return Ok(Response::Records { records: page.records, next: Some(next) });
+        }
+    }
+    Ok(Response::Records { records: page.records, next: None })
+}
 
-    /// Panics if a keyspace in a moment does not match its summary.
-    pub(super) fn check_captures(&self, state: &dyn State) -> Result<(), Error> {
-        for capture in self.keyspaces.all().flat_map(|keyspace| &keyspace.captures) {
-            assert!(self.moments.iter().any(|moment| moment.id == capture.moment), "every capture has a moment");
-        }
-        for moment in &self.moments {
-            let (mut query, mut missing) =
-                (RecordsQuery { id: moment.id, since: None, from: Bytes::new() }, Tally::default());
-            while let Response::Records { records, next } =
-                self.moment_keyspaces(state, &query, self.meta.clock_ms, LIST_BYTES)?
-            {
-                for record in records {
-                    match Entry::decode(&record).expect("the record was just encoded").1 {
-                        Entry::Summary(summary) => missing += summary.expect("only changes have deletions").tally,
-                        Entry::Row(row) => missing -= row.tally(),
-                    }
-                }
-                let Some(next) = next else { break };
-                query.from = next;
-            }
-            assert_eq!(missing, Tally::default(), "the keyspaces of a moment match their tallies");
-        }
-        Ok(())
+/// Panics if a keyspace in a moment does not match its summary.
+pub(super) fn check_captures(
+    table: Table<'_>,
+    directory: &Directory,
+    moments: &Moments,
+    clock_ms: u64,
+) -> Result<(), Error> {
+    for capture in directory.all().flat_map(|keyspace| &keyspace.captures) {
+        assert!(moments.all().iter().any(|moment| moment.id == capture.moment), "every capture has a moment");
     }
+    for moment in moments.all() {
+        let (mut query, mut missing) =
+            (RecordsQuery { id: moment.id, since: None, from: Bytes::new() }, Tally::default());
+        while let Response::Records { records, next } =
+            read_page(table, directory, moments, &query, clock_ms, LIST_BYTES)?
+        {
+            for record in records {
+                match Entry::decode(&record).expect("the record was just encoded").1 {
+                    Entry::Summary(summary) => missing += summary.expect("only changes have deletions").tally,
+                    Entry::Row(row) => missing -= row.tally(),
+                }
+            }
+            let Some(next) = next else { break };
+            query.from = next;
+        }
+        assert_eq!(missing, Tally::default(), "the keyspaces of a moment match their tallies");
+    }
+    Ok(())
 }
 
 impl Page {
@@ -141,12 +145,12 @@ impl Rows<'_> {
     ///
     /// Each row of a moment is saved or current. Each row that differs between two moments is saved in one of them.
     fn add_batch(&self, page: &mut Page, from: &[u8]) -> Result<Option<Bytes>, Error> {
-        let Records { state, table, id } = self.records;
+        let Records { table, id } = self.records;
         let saved_in = |moment| saved_key(moment, id, self.kind, &[]);
         let prefixes = [saved_in(self.moment), self.since.map_or_else(|| content_key(id, self.kind, &[]), saved_in)];
         let (mut merged, mut next) = (BTreeMap::<Bytes, [Option<Bytes>; 2]>::new(), None);
         for (at, prefix) in prefixes.iter().enumerate() {
-            let batch = read_batch(state, table, (prefix, from), BATCH_RECORDS)?;
+            let batch = batch_of(table, prefix, from, BATCH_RECORDS)?;
             batch.records.into_iter().for_each(|(key, record)| merged.entry(key).or_default()[at] = Some(record));
             next = next.into_iter().chain(batch.next).min();
         }
@@ -161,7 +165,7 @@ impl Rows<'_> {
                 (Some(saved), _) => self.records.row(self.kind, &key, Some(saved), true)?,
                 (None, Some(current)) => self.records.row(self.kind, &key, Some(current), false)?,
                 (None, None) => {
-                    self.records.row(self.kind, &key, state.get(table, &content_key(id, self.kind, &[&key]))?, false)?
+                    self.records.row(self.kind, &key, table.get(&content_key(id, self.kind, &[&key]))?, false)?
                 }
             };
             let earlier = self.records.row(self.kind, &key, earlier, true)?;

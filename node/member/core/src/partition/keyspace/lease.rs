@@ -15,7 +15,7 @@ use crate::partition::keyspace::plan::Stop;
 use crate::partition::keyspace::record::{DEADLINE, Lease, OVERHEAD_BYTES, deadline_key, lease_key, take_number};
 use crate::partition::keyspace::response::{Failure, Outcome};
 use crate::partition::keyspace::summary::{Keyspace, Unfinished};
-use crate::partition::machine::Error;
+use crate::partition::table::Error;
 
 /// Time that a client has for its renewal after an election, unless its TTL is shorter.
 const AFTER_ELECTION_MS: u64 = 10_000;
@@ -82,7 +82,7 @@ impl Editor<'_> {
 
     /// Revokes the leases that have ended, each in its own revision.
     pub(super) fn expire_leases(&mut self, elected_ms: u64) -> Result<(), Error> {
-        while self.keyspace.next_lease_ms <= self.clock_ms
+        while self.keyspace.next_lease_ms <= self.context.clock_ms()
             && self.keyspace.unfinished.is_none()
             && !self.budget.is_spent()
         {
@@ -93,10 +93,10 @@ impl Editor<'_> {
                 Ok(false)
             })?;
             self.keyspace.next_lease_ms = first.map_or(u64::MAX, |(deadline_ms, _)| deadline_ms);
-            let Some((_, id)) = first.filter(|(deadline_ms, _)| *deadline_ms <= self.clock_ms) else { break };
+            let Some((_, id)) = first.filter(|(deadline_ms, _)| *deadline_ms <= self.context.clock_ms()) else { break };
             let lease = self.records().lease(id)?.ok_or_else(|| self.records().missing())?;
             let deadline_ms = lease.end_ms(self.keyspace, elected_ms);
-            match deadline_ms > self.clock_ms {
+            match deadline_ms > self.context.clock_ms() {
                 true => self.replace_lease(id, Some(lease), Some(Lease { deadline_ms, ..lease })),
                 false => self.continue_revoke(self.begin(id))?,
             }
@@ -107,21 +107,21 @@ impl Editor<'_> {
 
     /// Returns a lease that starts now. The clock is rounded down, so it gets one more millisecond.
     pub(super) fn renewed(&self, ttl_ms: u64) -> Lease {
-        Lease { ttl_ms, deadline_ms: self.clock_ms.saturating_add(ttl_ms).saturating_add(1) }
+        Lease { ttl_ms, deadline_ms: self.context.clock_ms().saturating_add(ttl_ms).saturating_add(1) }
     }
 
     /// Creates, changes or removes the records of a lease.
     pub(super) fn replace_lease(&mut self, lease: LeaseId, old: Option<Lease>, new: Option<Lease>) {
-        let Self { state, table, keyspace, .. } = self;
+        let Self { context, keyspace, .. } = self;
         if let Some(old) = old {
-            state.delete(*table, deadline_key(keyspace.id, old.deadline_ms, lease));
+            context.delete(deadline_key(keyspace.id, old.deadline_ms, lease));
             keyspace.leases -= 1;
             keyspace.lease_tally -= Row::Lease { lease, ttl_ms: Some(old.ttl_ms) }.tally();
             keyspace.bytes -= OVERHEAD_BYTES;
         }
-        let Some(new) = new else { return state.delete(*table, lease_key(keyspace.id, lease)) };
-        state.put(*table, lease_key(keyspace.id, lease), new.encode());
-        state.insert(*table, deadline_key(keyspace.id, new.deadline_ms, lease), Bytes::new());
+        let Some(new) = new else { return context.delete(lease_key(keyspace.id, lease)) };
+        context.put(lease_key(keyspace.id, lease), new.encode());
+        context.insert(deadline_key(keyspace.id, new.deadline_ms, lease), Bytes::new());
         keyspace.leases += 1;
         keyspace.lease_tally += Row::Lease { lease, ttl_ms: Some(new.ttl_ms) }.tally();
         keyspace.bytes += OVERHEAD_BYTES;

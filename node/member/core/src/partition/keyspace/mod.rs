@@ -27,15 +27,15 @@
 //!
 //! Kubernetes expects consecutive numbers, and an index would show the activity of other keyspaces.
 
-mod apply;
-mod check;
+pub(super) mod apply;
+pub(super) mod check;
 pub mod codec;
 mod compaction;
-mod directory;
+pub(super) mod directory;
 mod editor;
-mod export;
+pub(super) mod export;
 mod lease;
-mod load;
+pub(super) mod load;
 mod loaded;
 mod model;
 mod plan;
@@ -44,12 +44,11 @@ mod record;
 mod request;
 mod response;
 mod saving;
-mod serve;
+pub(super) mod serve;
 mod summary;
 mod write;
 
 pub use annulus_types::keyspace::{Name, Settings};
-pub(super) use directory::Directory;
 pub use model::*;
 pub use request::*;
 pub use response::*;

@@ -9,7 +9,7 @@ use crate::partition::keyspace::record::OVERHEAD_BYTES;
 use crate::partition::keyspace::request::{Action, Comparison, Scan, Target, Txn};
 use crate::partition::keyspace::response::{Failure, MAX_COMPARED_KEYS};
 use crate::partition::keyspace::summary::Keyspace;
-use crate::partition::machine::Error;
+use crate::partition::table::Error;
 
 /// kube-apiserver writes a revision to this key before each compaction, so a full keyspace accepts it.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";

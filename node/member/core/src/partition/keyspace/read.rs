@@ -13,8 +13,7 @@ use crate::partition::keyspace::record::{
 };
 use crate::partition::keyspace::request::{ChangesQuery, Scan};
 use crate::partition::keyspace::response::{PAGE_BYTES, Page};
-use crate::partition::machine::Error;
-use crate::state::{State, TableId};
+use crate::partition::table::{Error, Table};
 
 /// A position after all changes.
 pub(super) const LATEST: Position = Position::start_of(u64::MAX);
@@ -39,8 +38,7 @@ pub(super) struct Room {
 /// The records of one keyspace.
 #[derive(Clone, Copy)]
 pub(super) struct Records<'a> {
-    pub(super) state: &'a dyn State,
-    pub(super) table: TableId,
+    pub(super) table: Table<'a>,
     pub(super) id: u64,
 }
 
@@ -77,7 +75,7 @@ impl Room {
 
 impl Records<'_> {
     pub(super) fn damaged(&self, source: codec::Error) -> Error {
-        Error::Damaged { table: self.table, source }
+        self.table.damaged(source)
     }
 
     /// Returns the error for a record that another one refers to, but that does not exist.
@@ -93,7 +91,7 @@ impl Records<'_> {
         mut visit: impl FnMut(&[u8], &[u8]) -> codec::Result<bool>,
     ) -> Result<(), Error> {
         let mut result = Ok(true);
-        self.state.range(self.table, from, Some(to), &mut |key, record| {
+        self.table.range(from, Some(to), &mut |key, record| {
             result = visit(key.get(PREFIX_BYTES..).unwrap_or_default(), record);
             if matches!(result, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -106,18 +104,18 @@ impl Records<'_> {
     }
 
     pub(super) fn current(&self, key: &[u8]) -> Result<Current, Error> {
-        let Some(record) = self.state.get(self.table, &head_key(self.id, key))? else { return Ok(Current::default()) };
+        let Some(record) = self.table.get(&head_key(self.id, key))? else { return Ok(Current::default()) };
         Current::decode(&record).map_err(|source| self.damaged(source))
     }
 
     pub(super) fn lease(&self, lease: LeaseId) -> Result<Option<Lease>, Error> {
-        let record = self.state.get(self.table, &lease_key(self.id, lease))?;
+        let record = self.table.get(&lease_key(self.id, lease))?;
         record.map(|record| Lease::decode(&record)).transpose().map_err(|source| self.damaged(source))
     }
 
     /// Returns the previous head and the value of a change.
     pub(super) fn change(&self, position: Position) -> Result<Option<(Head, Bytes)>, Error> {
-        let Some(record) = self.state.get(self.table, &change_key(self.id, position))? else { return Ok(None) };
+        let Some(record) = self.table.get(&change_key(self.id, position))? else { return Ok(None) };
         let change = Change::decode(&record).map_err(|source| self.damaged(source))?;
         Ok(Some((change.previous, record.slice_ref(change.value))))
     }

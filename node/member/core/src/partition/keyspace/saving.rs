@@ -19,7 +19,6 @@
 //! The history would have to grow for as long as the moment exists. A client that rewrites one key would then either fill the
 //! disk, or make every backup of the store fail.
 
-use annulus_types::id::MomentId;
 use bytes::Bytes;
 
 use crate::partition::keyspace::editor::Editor;
@@ -27,30 +26,7 @@ use crate::partition::keyspace::model::{Head, LeaseId};
 use crate::partition::keyspace::read::Records;
 use crate::partition::keyspace::record::{HEAD, LEASE, Lease, encode_head, saved_key};
 use crate::partition::keyspace::summary::Capture;
-use crate::partition::machine::{Error, Partition};
-
-impl Partition {
-    /// Adds all keyspaces to a new moment. Returns their number, and the size of their keys and values.
-    pub(in crate::partition) fn capture_keyspaces(&mut self, moment: MomentId) -> (u32, u64) {
-        let (mut count, mut bytes) = (0, 0);
-        for id in self.keyspaces.active().map(|keyspace| keyspace.id).collect::<Vec<_>>() {
-            let keyspace = self.keyspaces.edit(id);
-            keyspace.captures.push(Capture { moment, summary: None });
-            keyspace.complete_captures();
-            (count, bytes, self.has_unwritten) = (count + 1, bytes + keyspace.content_bytes(), true);
-        }
-        (count, bytes)
-    }
-
-    /// Removes the captures of a moment that has ended.
-    pub(in crate::partition) fn release_keyspaces(&mut self, moment: MomentId) {
-        let captured = self.keyspaces.all().filter(|keyspace| keyspace.capture(moment).is_some());
-        for id in captured.map(|keyspace| keyspace.id).collect::<Vec<_>>() {
-            self.keyspaces.edit(id).captures.retain(|capture| capture.moment != moment);
-            self.has_unwritten = true;
-        }
-    }
-}
+use crate::partition::table::Error;
 
 impl Editor<'_> {
     /// Saves a key for the moments that need it, before its head changes. Returns the size of the new records.
@@ -79,23 +55,23 @@ impl Editor<'_> {
         read: impl Fn(Records<'_>) -> Result<Bytes, Error>,
     ) -> Result<usize, Error> {
         let mut added = 0;
-        for at in 0..self.moments.len() {
-            let moment = self.moments[at];
+        for at in 0..self.moments.all().len() {
+            let moment = self.moments.all()[at];
             let is_captured = self.keyspace.capture(moment.id).is_some_and(|capture| capture.summary.is_some());
-            if !is_captured || moment.deadline_ms <= self.clock_ms {
+            if !is_captured || moment.deadline_ms <= self.context.clock_ms() {
                 continue;
             }
             let key = saved_key(moment.id, self.keyspace.id, kind, key);
-            match self.state.get(self.table, &key)? {
+            match self.context.table().get(&key)? {
                 None => {
                     let record = read(self.records())?;
                     added += key.len() + record.len();
-                    self.moments[at].count_keyspace_bytes(self.state, self.table, (key.len() + record.len()) as i64);
-                    self.state.insert(self.table, key, record);
+                    self.moments.count_keyspace_bytes(&mut self.context, at, (key.len() + record.len()) as i64);
+                    self.context.insert(key, record);
                 }
                 Some(saved) if saved.is_empty() && !will_exist => {
-                    self.moments[at].count_keyspace_bytes(self.state, self.table, -(key.len() as i64));
-                    self.state.delete(self.table, key);
+                    self.moments.count_keyspace_bytes(&mut self.context, at, -(key.len() as i64));
+                    self.context.delete(key);
                 }
                 Some(_) => {}
             }

@@ -12,13 +12,13 @@ use crate::partition::keyspace::record::{OPERATIONS, content_key};
 use crate::partition::keyspace::request::{Action, Scan, Txn};
 use crate::partition::keyspace::response::{ActionResult, Outcome};
 use crate::partition::keyspace::summary::Unfinished;
-use crate::partition::machine::Error;
+use crate::partition::table::Error;
 
 impl Editor<'_> {
     /// Runs a transaction, and adds the scans for its results to `scans`.
     pub(super) fn txn(&mut self, txn: &Txn, scans: &mut Vec<(usize, Scan)>) -> Result<Outcome, Stop> {
         let plan = Plan::new(self.records(), self.keyspace, txn)?;
-        plan.check_quota(self.records(), self.keyspace, self.rules)?;
+        plan.check_quota(self.records(), self.keyspace, self.context.rules())?;
         if plan.actions.iter().any(|action| matches!(action, Action::Put { .. })) {
             self.keyspace.limit_history()?;
         }
@@ -43,7 +43,7 @@ impl Editor<'_> {
         } else {
             let mut writer = Writer::default();
             writer.list(&plan.actions, |writer, action| write_action(writer, action));
-            self.state.insert(self.table, content_key(id, OPERATIONS, &[]), writer.finish());
+            self.context.insert(content_key(id, OPERATIONS, &[]), writer.finish());
             self.keyspace.unfinished = Some(progress);
         }
         Ok(Outcome { revision, path: plan.path, results })
@@ -52,7 +52,7 @@ impl Editor<'_> {
     /// Applies the next part of an unfinished transaction.
     pub(super) fn continue_txn(&mut self, mut progress: Unfinished) -> Result<(), Error> {
         let key = content_key(self.keyspace.id, OPERATIONS, &[]);
-        let record = self.state.get(self.table, &key)?.ok_or_else(|| self.records().missing())?;
+        let record = self.context.table().get(&key)?.ok_or_else(|| self.records().missing())?;
         let actions = Reader::new(record, "unfinished revision").list(|reader| read_action(reader, 0));
         let actions = actions.map_err(|source| self.records().damaged(source))?;
         for action in actions.iter().skip(progress.next.operation as usize) {
@@ -61,7 +61,7 @@ impl Editor<'_> {
                 return Ok(());
             }
         }
-        self.state.delete(self.table, key);
+        self.context.delete(key);
         self.keyspace.revision = progress.next.revision;
         Ok(())
     }

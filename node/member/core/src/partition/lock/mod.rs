@@ -9,6 +9,7 @@
 //! ```
 //!
 //! `queue` is the pure state machine of one lock, `apply` maintains the records, and `codec` encodes them.
+//! `released` lets a client repeat a release.
 //!
 //! # Invariants
 //!
@@ -37,10 +38,11 @@
 //! is that a lock with 1,000 waiters rewrites about 100 KB on each change. Waiters and shared holders are limited to
 //! 1,024 each.
 
-mod apply;
+pub(super) mod apply;
 pub mod codec;
 mod command;
 mod queue;
+mod released;
 
 pub use annulus_types::lock::*;
 pub use command::*;

@@ -23,11 +23,11 @@
 //! A read transaction of redb would cost no extra writes. But it exists in one process, so a restart, an election or a
 //! move would end the moment, and with it a long backup. It would also keep every page of the lane, without a limit.
 
-mod apply;
+pub(super) mod apply;
 pub mod codec;
 mod command;
-mod read;
+pub(super) mod read;
 mod record;
 
 pub use command::*;
-pub(super) use record::{keyspace_content_key, read_batch};
+pub(super) use record::keyspace_content_key;

@@ -6,92 +6,106 @@ use bytes::Bytes;
 
 use crate::codec;
 use crate::partition::command::{Change, Scan};
-use crate::partition::machine::{Error, Partition};
+use crate::partition::context::Context;
+use crate::partition::keys::KeyEditor;
 use crate::partition::record::RESTORE;
 use crate::partition::restore::codec::{decode_progress, encode_progress};
-use crate::partition::restore::command::{Command, Progress, Stage, Status};
-use crate::state::State;
+use crate::partition::restore::command::{Command, Progress, Stage};
+use crate::partition::table::{Error, Table};
+use crate::partition::values;
 
-impl Partition {
-    /// Applies a command whose entry has this version.
-    pub(in crate::partition) fn restore(
-        &mut self,
-        state: &mut dyn State,
-        version: u64,
-        command: Command,
-    ) -> Result<Status, Error> {
-        let before = self.restore;
-        match command {
-            Command::Begin { id, time_ms, version_base } => {
-                let is_empty = self.restore_status().bytes == 0 && self.open_count() == 0;
-                if is_empty && !before.is_unfinished() && version_base == before.version_base {
-                    self.restore = Progress { stage: Stage::Loading, id, time_ms, step: 0, version_base };
-                    self.cancel_loads();
-                }
-            }
-            Command::Load { id, step, records } if before.is_loading(id) && step >= before.step => {
-                self.restore.step = step;
-                for record in records {
-                    self.load_record(state, version, record)?;
-                }
-            }
-            Command::Finish { id, version_base } if before.is_loading(id) => {
-                self.restore.stage = Stage::Finished;
-                self.restore.version_base = version_base.max(before.version_base.saturating_add(1));
-                self.finish_loads(self.version_at(version - before.version_base));
-            }
-            Command::Cancel if before.is_unfinished() => {
-                self.cancel_loads();
-                let has_more = self.remove_some_keys(state, version)?;
-                self.restore.stage = if has_more { Stage::Cancelling } else { Stage::None };
-            }
-            Command::Load { .. } | Command::Finish { .. } | Command::Cancel => {}
-        }
-        if self.restore != before {
-            state.put(self.table, Bytes::from_static(&[RESTORE]), encode_progress(&self.restore));
-        }
-        Ok(self.restore_status())
+/// The latest restore of a partition, which also determines the versions of its entries.
+#[derive(Debug)]
+pub(crate) struct Restore {
+    progress: Progress,
+}
+
+/// The effect of a command on the keyspaces that are being loaded.
+pub(crate) enum LoadEffect {
+    None,
+    Cancel,
+    /// The restore has finished, and the keyspaces continue at this version.
+    Finish(u64),
+}
+
+impl Restore {
+    pub(crate) fn load(table: Table<'_>) -> Result<Self, Error> {
+        Ok(Self { progress: table.read(&[RESTORE], decode_progress)?.unwrap_or_default() })
     }
 
-    /// Returns the state of the latest restore.
-    pub fn restore_status(&self) -> Status {
-        Status { progress: self.restore, bytes: self.meta.bytes + self.keyspace_content_bytes() }
+    pub(crate) fn progress(&self) -> Progress {
+        self.progress
     }
 
     /// Returns the version of the log entry at `index`. Lock tokens are versions, too.
-    pub fn version_at(&self, index: u64) -> u64 {
-        index.saturating_add(self.restore.version_base)
+    pub(crate) fn version_at(&self, index: u64) -> u64 {
+        index.saturating_add(self.progress.version_base)
+    }
+
+    /// Applies a command. `is_empty` means that the partition has no keys and no open transactions.
+    pub(crate) fn apply(
+        &mut self,
+        context: &mut Context<'_>,
+        keys: &mut KeyEditor<'_>,
+        command: Command,
+        is_empty: bool,
+    ) -> Result<LoadEffect, Error> {
+        let (before, mut effect) = (self.progress, LoadEffect::None);
+        match command {
+            Command::Begin { id, time_ms, version_base } => {
+                if is_empty && !before.is_unfinished() && version_base == before.version_base {
+                    self.progress = Progress { stage: Stage::Loading, id, time_ms, step: 0, version_base };
+                    effect = LoadEffect::Cancel;
+                }
+            }
+            Command::Load { id, step, records } if before.is_loading(id) && step >= before.step => {
+                self.progress.step = step;
+                for record in records {
+                    load_record(context, keys, record)?;
+                }
+            }
+            Command::Finish { id, version_base } if before.is_loading(id) => {
+                self.progress.stage = Stage::Finished;
+                self.progress.version_base = version_base.max(before.version_base.saturating_add(1));
+                effect = LoadEffect::Finish(self.version_at(context.version() - before.version_base));
+            }
+            Command::Cancel if before.is_unfinished() => {
+                effect = LoadEffect::Cancel;
+                let has_more = remove_some_keys(context, keys)?;
+                self.progress.stage = if has_more { Stage::Cancelling } else { Stage::None };
+            }
+            Command::Load { .. } | Command::Finish { .. } | Command::Cancel => {}
+        }
+        if self.progress != before {
+            context.put(Bytes::from_static(&[RESTORE]), encode_progress(&self.progress));
+        }
+        Ok(effect)
     }
 
     /// Raises the versions of all later entries, after the restore of a single keyspace.
-    pub(in crate::partition) fn raise_versions(&mut self, state: &mut dyn State, distance: u64) {
-        self.restore.version_base = self.restore.version_base.saturating_add(distance);
-        state.put(self.table, Bytes::from_static(&[RESTORE]), encode_progress(&self.restore));
+    pub(crate) fn raise_versions(&mut self, context: &mut Context<'_>, distance: u64) {
+        self.progress.version_base = self.progress.version_base.saturating_add(distance);
+        context.put(Bytes::from_static(&[RESTORE]), encode_progress(&self.progress));
     }
+}
 
-    fn load_record(&mut self, state: &mut dyn State, entry_version: u64, record: Record) -> Result<(), Error> {
-        let (version, change) = match record.content {
-            Some(Content { version, deadline_ms, value }) => {
-                (version, Change::Put { value, ttl_ms: deadline_ms.map(|ttl_ms| ttl_ms.clamp(1, MAX_TTL_MS)) })
-            }
-            None => (entry_version, Change::Delete),
-        };
-        self.change(state, version, &record.key, &change).map(drop)
-    }
-
-    /// Returns whether keys remain.
-    fn remove_some_keys(&mut self, state: &mut dyn State, version: u64) -> Result<bool, Error> {
-        let scan = Scan { prefix: Bytes::new(), after: None, limit: MAX_SCAN_KEYS, values: false, txns: None };
-        let page = self.scan(state, &scan, self.meta.clock_ms)?;
-        for (key, _) in page.items {
-            let key = Key::new(key).map_err(|_| self.damaged(codec::Error::OutOfRange { what: "key" }))?;
-            self.change(state, version, &key, &Change::Delete)?;
+fn load_record(context: &mut Context<'_>, keys: &mut KeyEditor<'_>, record: Record) -> Result<(), Error> {
+    let (version, change) = match record.content {
+        Some(Content { version, deadline_ms, value }) => {
+            (version, Change::Put { value, ttl_ms: deadline_ms.map(|ttl_ms| ttl_ms.clamp(1, MAX_TTL_MS)) })
         }
-        Ok(page.more)
-    }
+        None => (context.version(), Change::Delete),
+    };
+    keys.change(context, version, &record.key, &change).map(drop)
+}
 
-    pub(in crate::partition) fn load_restore(&self, state: &dyn State) -> Result<Progress, Error> {
-        let progress = state.get(self.table, &[RESTORE])?.map(decode_progress).transpose();
-        Ok(progress.map_err(|source| self.damaged(source))?.unwrap_or_default())
+/// Returns whether keys remain.
+fn remove_some_keys(context: &mut Context<'_>, keys: &mut KeyEditor<'_>) -> Result<bool, Error> {
+    let scan = Scan { prefix: Bytes::new(), after: None, limit: MAX_SCAN_KEYS, values: false, txns: None };
+    let page = values::scan(context.table(), &scan, None, context.clock_ms(), &mut 0)?;
+    for (key, _) in page.items {
+        let key = Key::new(key).map_err(|_| context.table().damaged(codec::Error::OutOfRange { what: "key" }))?;
+        keys.change(context, context.version(), &key, &Change::Delete)?;
     }
+    Ok(page.more)
 }

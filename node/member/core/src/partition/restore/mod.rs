@@ -15,7 +15,7 @@
 //! - A `Load` of an earlier step has no effect. Otherwise a delayed request could undo a later change.
 //! - Every command can be repeated.
 
-mod apply;
+pub(super) mod apply;
 pub mod codec;
 mod command;
 

@@ -19,7 +19,7 @@ pub(super) fn kept_ms(name: &Name, digest: &[u8; 32]) -> u64 {
 /// Index of finished transactions with generated names: the number of records per name hash and deadline. A hash
 /// collision only costs an extra lookup.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Deadlines(BTreeMap<(u64, u64), u32>);
+pub(super) struct Deadlines(BTreeMap<(u64, u64), u32>);
 
 impl Deadlines {
     pub(super) fn add(&mut self, name: &Name, deadline_ms: u64) {

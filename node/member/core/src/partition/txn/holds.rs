@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use annulus_types::id::PartitionId;
+use annulus_types::key::Key;
 use annulus_types::txn::Name;
 use bytes::Bytes;
 
+use crate::bugs::{Bug, planted};
+use crate::partition::command::{PreparedKey, Write};
 use crate::partition::fence::Fence;
 use crate::partition::txn::command::{Id, Part, Pointer, Resource};
 use crate::partition::txn::record::{OpenRecord, State};
@@ -147,8 +150,67 @@ impl Holds {
         held
     }
 
+    /// Returns the transaction that blocks reads of `key`.
+    pub(crate) fn hides(&self, key: &Key) -> Option<Pointer> {
+        if self.is_empty() || planted(Bug::ReadPastIntent) {
+            return None;
+        }
+        self.blocker(&Resource::Key(key.bytes().clone()), false)
+    }
+
+    /// Returns the transaction that blocks writes to `key`.
+    pub(crate) fn holds_key(&self, key: &Key) -> Option<Pointer> {
+        if self.is_empty() {
+            return None;
+        }
+        self.blocker(&Resource::Key(key.bytes().clone()), true)
+    }
+
+    /// Returns the hold that blocks a write: its key, or the fence of a transaction with an older token.
+    pub(crate) fn blocks_write(&self, write: &Write) -> Option<Resource> {
+        if self.is_empty() {
+            return None;
+        }
+        let key = self.holds_key(&write.key).map(|_| Resource::Key(write.key.bytes().clone()));
+        key.or_else(|| self.older_writers(write.fence.as_ref()?).next().map(|(_, resource)| resource))
+    }
+
+    /// Returns the holds of an open attempt.
+    pub(crate) fn resources_of(&self, id: &Id) -> impl Iterator<Item = &Resource> {
+        self.get(id).into_iter().flat_map(|open| &open.resources).map(|(resource, _)| resource)
+    }
+
+    /// Keys that an open transaction writes.
+    pub(super) fn written_by(&self, id: &Id) -> impl Iterator<Item = PreparedKey> {
+        let resources = self.get(id).into_iter().flat_map(|open| &open.resources);
+        resources.filter_map(|(resource, exclusively)| match resource {
+            Resource::Key(key) if *exclusively => Some(PreparedKey { key: key.clone(), is_local: false }),
+            _ => None,
+        })
+    }
+
+    /// Returns whether a transaction holds `resource` exclusively.
+    pub(crate) fn holds_exclusively(&self, resource: &Resource) -> bool {
+        self.blocker(resource, false).is_some()
+    }
+
+    /// Returns the transaction that keeps this lock from being released.
+    pub(crate) fn pins_lock(&self, name: &[u8]) -> Option<Pointer> {
+        if self.is_empty() {
+            return None;
+        }
+        self.blocker(&Resource::Lock(Bytes::copy_from_slice(name)), true)
+    }
+
+    /// Returns the open transactions that were prepared or decided at least `older_than_ms` ago.
+    pub(crate) fn abandoned(&self, clock_ms: u64, older_than_ms: u64) -> impl Iterator<Item = Pointer> {
+        let is_old = move |since_ms: u64| clock_ms.saturating_sub(since_ms) >= older_than_ms;
+        let old = self.iter().filter(move |(_, open)| is_old(open.since_ms));
+        old.map(|(id, open)| Pointer { id: id.clone(), anchor: open.anchor })
+    }
+
     /// Returns a transaction with a conflicting hold. A shared request conflicts only with exclusive holds.
-    pub fn blocker(&self, resource: &Resource, exclusively: bool) -> Option<Pointer> {
+    fn blocker(&self, resource: &Resource, exclusively: bool) -> Option<Pointer> {
         if self.held.is_empty() {
             return None;
         }
@@ -157,8 +219,12 @@ impl Holds {
         Some(self.pointer(id))
     }
 
-    /// Returns the oldest transaction that conflicts with `resources` or with the fence of `part`.
-    pub fn blocker_of(&self, part: &Part, resources: &[(Resource, bool)], priority: u64) -> Option<Blocker> {
+    /// Returns the oldest transaction that conflicts with the holds or the fence of a part.
+    pub fn blocks_part(&self, part: &Part, priority: u64) -> Option<Blocker> {
+        if self.is_empty() {
+            return None;
+        }
+        let resources = resources(part);
         let holders = resources.iter().flat_map(|(resource, exclusively)| {
             let holders = self.held.get(resource).map_or(&[][..], Vec::as_slice);
             let conflicting = holders.iter().filter(|(_, exclusive)| *exclusively || *exclusive);
@@ -170,7 +236,7 @@ impl Holds {
     }
 
     /// Returns the prepared attempts with an older token of the same lock. A write with `fence` must wait for them.
-    pub fn older_writers(&self, fence: &Fence) -> impl Iterator<Item = (&Id, Resource)> {
+    fn older_writers(&self, fence: &Fence) -> impl Iterator<Item = (&Id, Resource)> {
         let resource = Resource::Fence(fence.lock.bytes().clone());
         let (holders, token) = (self.held.get(&resource).map_or(&[][..], Vec::as_slice), fence.token);
         let is_older = move |id: &&Id| self.open[*id].token.is_some_and(|held| held < token);
@@ -178,7 +244,10 @@ impl Holds {
     }
 
     /// Returns an exclusively held key with this prefix.
-    pub fn hidden(&self, prefix: &[u8]) -> Option<Resource> {
+    pub fn hides_any(&self, prefix: &[u8]) -> Option<Resource> {
+        if planted(Bug::ReadPastIntent) {
+            return None;
+        }
         let is_hidden = |(resource, exclusive): &&(Resource, bool)| match resource {
             Resource::Key(key) => *exclusive && key.starts_with(prefix),
             Resource::Lock(_) | Resource::Fence(_) => false,

@@ -16,8 +16,9 @@
 //! that it only reads, and on the locks in its conditions. A hold covers one key or lock. It can cover a missing key,
 //! but not a prefix.
 //!
-//! `holds` is the in-memory index of holds, `apply` prepares attempts, `finish` applies decisions, and `finished` and
-//! `outcomes` keep the results. `record`, `outcome_batch` and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
+//! `apply` prepares attempts, `finish` applies decisions, and `actions` reads and writes their keys. `open` keeps the
+//! open attempts, and `holds` is their in-memory index. `finished` and `outcomes` keep the results. `record`,
+//! `outcome_batch` and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
 //! `docs/transactions.md#commit-protocol` explains the protocol.
 //!
 //! # Invariants
@@ -27,21 +28,19 @@
 //!   Stale reads return the old value.
 //! - A transaction that holds keys or locks never waits for an older one.
 
-mod apply;
+mod actions;
+pub(super) mod apply;
 pub mod codec;
 mod command;
 mod deadlines;
 mod finish;
 mod finished;
 mod holds;
+mod open;
 mod outcome_batch;
-mod outcome_index;
 mod outcomes;
 mod record;
 
 pub use annulus_types::txn::*;
 pub use command::*;
-pub(super) use deadlines::Deadlines;
-pub(super) use holds::Holds;
 pub use holds::{Blocker, resources};
-pub(super) use outcome_index::{Outcomes, Unwritten};

@@ -4,30 +4,56 @@
 //!
 //! A counter has exactly the keys of its prefix that sort before `uncounted`. So writes can continue during its first count.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
-use crate::partition::usage::request::{Amount, Counts};
+use crate::partition::table::{Error, Table};
+use crate::partition::usage::measure::sizes;
+use crate::partition::usage::request::{Amount, Counts, MAX_PAGE_KEYS};
 
 /// The counters of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     /// Sorted by prefix.
-    pub(super) all: Vec<Counter>,
+    all: Vec<Counter>,
 }
 
 #[derive(Debug)]
-pub(super) struct Counter {
-    pub(super) prefix: Bytes,
+struct Counter {
+    prefix: Bytes,
     /// Index of the longest other prefix with which this one starts.
     parent: Option<usize>,
-    pub(super) amount: Amount,
+    amount: Amount,
     /// The key at which the first count continues. `None` after its end.
-    pub(super) uncounted: Option<Bytes>,
+    uncounted: Option<Bytes>,
 }
 
 impl Counters {
+    /// Serves [`Request::Count`](crate::partition::usage::Request::Count).
+    pub(crate) fn count(&mut self, table: Table<'_>, prefixes: &[Bytes]) -> Result<Counts, Error> {
+        self.select(prefixes);
+        let mut keys_left = MAX_PAGE_KEYS;
+        for counter in &mut self.all {
+            let Some(from) = counter.uncounted.as_ref().filter(|_| keys_left > 0) else { continue };
+            let (mut found, mut next) = (Amount::default(), None);
+            sizes(table, &counter.prefix, from, &mut |key, amount| {
+                if keys_left == 0 {
+                    next = Some(Bytes::copy_from_slice(key));
+                    return ControlFlow::Break(());
+                }
+                keys_left -= 1;
+                found += amount;
+                ControlFlow::Continue(())
+            })?;
+            counter.amount += found;
+            counter.uncounted = next;
+        }
+        Ok(self.counts())
+    }
+
     /// Replaces the sorted prefixes. Those that remain keep their counts.
-    pub(super) fn select(&mut self, prefixes: &[Bytes]) {
+    fn select(&mut self, prefixes: &[Bytes]) {
         if self.all.iter().map(|counter| &counter.prefix).eq(prefixes) {
             return;
         }
@@ -62,7 +88,7 @@ impl Counters {
         std::iter::successors(last, |at| self.all[*at].parent).find(|at| key.starts_with(&self.all[*at].prefix))
     }
 
-    pub(super) fn counts(&self) -> Counts {
+    fn counts(&self) -> Counts {
         let is_complete = self.all.iter().all(|counter| counter.uncounted.is_none());
         Counts { amounts: self.all.iter().map(|counter| counter.amount).collect(), is_complete }
     }

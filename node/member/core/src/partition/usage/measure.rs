@@ -4,87 +4,61 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::partition::machine::{Error, Partition};
 use crate::partition::record::{PLAIN_HEAD_BYTES, VALUE, value_key};
-use crate::partition::usage::request::{Amount, Child, Counts, MAX_PAGE_KEYS, Page, Query};
-use crate::state::{State, TableId};
+use crate::partition::table::{Error, Table};
+use crate::partition::usage::request::{Amount, Child, MAX_PAGE_KEYS, Page, Query};
 
 /// A page ends when the names of its children have this number of bytes for each key that it may read.
 pub(super) const NAME_BYTES_PER_KEY: usize = 64;
 
-impl Partition {
-    /// Returns one page of the usage.
-    pub fn measure(&self, state: &dyn State, query: &Query) -> Result<Page, Error> {
-        let (mut page, mut keys_left) = (Page::default(), query.max_keys.clamp(1, MAX_PAGE_KEYS));
-        let mut name_bytes_left = keys_left as usize * NAME_BYTES_PER_KEY;
-        let mut from = query.from.clone();
-        for prefix in &query.within {
-            loop {
-                let mut is_cut = false;
-                sizes(state, self.table, prefix, &from, &mut |key, amount| {
-                    if keys_left == 0 || name_bytes_left == 0 {
-                        page.next = Some(Bytes::copy_from_slice(key));
-                        return ControlFlow::Break(());
-                    }
-                    keys_left -= 1;
-                    match (child_of(query, key), page.children.last_mut()) {
-                        (None, _) => page.direct += amount,
-                        (Some(name), Some(last)) if last.name == name => {
-                            last.amount += amount;
-                            last.is_cut = last.amount.keys >= u64::from(query.max_child_keys);
-                            is_cut = last.is_cut;
-                        }
-                        (Some(name), _) => {
-                            name_bytes_left = name_bytes_left.saturating_sub(name.len());
-                            page.children.push(Child { name: Bytes::copy_from_slice(name), amount, is_cut: false });
-                        }
-                    }
-                    if is_cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-                })?;
-                if page.next.is_some() {
-                    return Ok(page);
-                }
-                let Some(cut) = page.children.last().filter(|_| is_cut) else { break };
-                let Some(after) = after_prefix(&cut.name) else { return Ok(page) };
-                from = after;
-            }
-        }
-        Ok(page)
-    }
-
-    /// Serves [`Request::Count`](crate::partition::usage::Request::Count).
-    pub fn count_prefixes(&mut self, state: &dyn State, prefixes: &[Bytes]) -> Result<Counts, Error> {
-        self.counters.select(prefixes);
-        let mut keys_left = MAX_PAGE_KEYS;
-        for counter in &mut self.counters.all {
-            let Some(from) = counter.uncounted.as_ref().filter(|_| keys_left > 0) else { continue };
-            let (mut found, mut next) = (Amount::default(), None);
-            sizes(state, self.table, &counter.prefix, from, &mut |key, amount| {
-                if keys_left == 0 {
-                    next = Some(Bytes::copy_from_slice(key));
+/// Returns one page of the usage.
+pub(crate) fn measure(table: Table<'_>, query: &Query) -> Result<Page, Error> {
+    let (mut page, mut keys_left) = (Page::default(), query.max_keys.clamp(1, MAX_PAGE_KEYS));
+    let mut name_bytes_left = keys_left as usize * NAME_BYTES_PER_KEY;
+    let mut from = query.from.clone();
+    for prefix in &query.within {
+        loop {
+            let mut is_cut = false;
+            sizes(table, prefix, &from, &mut |key, amount| {
+                if keys_left == 0 || name_bytes_left == 0 {
+                    page.next = Some(Bytes::copy_from_slice(key));
                     return ControlFlow::Break(());
                 }
                 keys_left -= 1;
-                found += amount;
-                ControlFlow::Continue(())
+                match (child_of(query, key), page.children.last_mut()) {
+                    (None, _) => page.direct += amount,
+                    (Some(name), Some(last)) if last.name == name => {
+                        last.amount += amount;
+                        last.is_cut = last.amount.keys >= u64::from(query.max_child_keys);
+                        is_cut = last.is_cut;
+                    }
+                    (Some(name), _) => {
+                        name_bytes_left = name_bytes_left.saturating_sub(name.len());
+                        page.children.push(Child { name: Bytes::copy_from_slice(name), amount, is_cut: false });
+                    }
+                }
+                if is_cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
-            counter.amount += found;
-            counter.uncounted = next;
+            if page.next.is_some() {
+                return Ok(page);
+            }
+            let Some(cut) = page.children.last().filter(|_| is_cut) else { break };
+            let Some(after) = after_prefix(&cut.name) else { return Ok(page) };
+            from = after;
         }
-        Ok(self.counters.counts())
     }
+    Ok(page)
 }
 
 /// Visits the keys of a prefix from a key on.
-fn sizes(
-    state: &dyn State,
-    table: TableId,
+pub(super) fn sizes(
+    table: Table<'_>,
     prefix: &[u8],
     from: &[u8],
     visit: &mut dyn FnMut(&[u8], Amount) -> ControlFlow<()>,
 ) -> Result<(), Error> {
     let end = after_prefix(prefix).map_or(Bytes::from_static(&[VALUE + 1]), |end| value_key(&end));
-    Ok(state.sizes(table, &value_key(from.max(prefix)), &end, &mut |record_key, bytes| {
+    Ok(table.sizes(&value_key(from.max(prefix)), &end, &mut |record_key, bytes| {
         let key = &record_key[1..];
         // An expiry time is the only part of the head that is counted.
         visit(key, Amount::of_key(key.len(), bytes.saturating_sub(PLAIN_HEAD_BYTES), false))

@@ -9,7 +9,7 @@
 
 pub mod codec;
 pub(super) mod counters;
-mod measure;
+pub(super) mod measure;
 pub(super) mod request;
 mod survey;
 
