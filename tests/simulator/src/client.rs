@@ -21,7 +21,7 @@ use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
 use crate::history::{Change, History, Read, Seen, StaleRead, WriteId, value_of, without_ttl, write_of};
 use crate::names::{key_name, key_number, members_index, scan_all};
-use crate::requester::{RequestOptions, Requester};
+use crate::requester::{RequestOptions, Requester, WorldView};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
@@ -96,6 +96,14 @@ enum When {
     AsSeen,
 }
 
+/// A write that has no id and no value yet.
+struct PlannedWrite {
+    key: usize,
+    condition: Condition,
+    change: Change,
+    idempotent: bool,
+}
+
 impl Client {
     /// Creates a client with its own random number stream.
     pub fn new(number: usize, keys: usize, rng: Rng) -> Self {
@@ -119,7 +127,7 @@ impl Client {
     pub fn handle(
         &mut self,
         what: ClientEvent,
-        world: (&Scenario, &Map),
+        world: WorldView<'_>,
         env: &mut Environment,
         history: &mut History,
     ) -> Result<(), RunError> {
@@ -128,7 +136,7 @@ impl Client {
             ClientEvent::Timeout { attempt } => {
                 if let Some(pending) = self.pending.as_mut().filter(|task| task.attempt == Some(attempt)) {
                     pending.attempt = None;
-                    self.on_unknown_outcome(world.0, env);
+                    self.on_unknown_outcome(world.scenario, env);
                 }
                 Ok(())
             }
@@ -149,14 +157,14 @@ impl Client {
     }
 
     /// Retries the current operation, or starts the next one.
-    fn next(&mut self, world: (&Scenario, &Map), env: &mut Environment, history: &mut History) -> Result<(), RunError> {
+    fn next(&mut self, world: WorldView<'_>, env: &mut Environment, history: &mut History) -> Result<(), RunError> {
         let now = env.events.now();
         if let Some(task) = &self.pending {
             if task.attempt.is_some() {
                 return Ok(());
             }
             if now >= task.give_up_at {
-                self.give_up(world.0, env, history);
+                self.give_up(world.scenario, env, history);
                 return Ok(());
             }
             self.attempt(world, env);
@@ -164,19 +172,19 @@ impl Client {
         }
         let (task, operation, ordered) = match self.orders.pop_front() {
             Some(order) => {
-                let (task, operation) = self.prepare_order(order, now, world.0, history);
+                let (task, operation) = self.prepare_order(order, now, world.scenario, history);
                 (task, operation, true)
             }
             None if self.free => {
-                let (task, operation) = self.choose(now, world.0, history);
+                let (task, operation) = self.choose(now, world.scenario, history);
                 (task, operation, false)
             }
             None => return Ok(()),
         };
         let group = match &operation {
-            Operation::Write(write) => world.1.partition_of(write.key.bytes()).group(),
-            Operation::Get { key, .. } => world.1.partition_of(key.bytes()).group(),
-            _ => GroupId(1 + u32::try_from(self.rng.below(u64::from(world.0.partitions))).expect("in range")),
+            Operation::Write(write) => world.map.partition_of(write.key.bytes()).group(),
+            Operation::Get { key, .. } => world.map.partition_of(key.bytes()).group(),
+            _ => GroupId(1 + u32::try_from(self.rng.below(u64::from(world.scenario.partitions))).expect("in range")),
         };
         let give_up_at = if ordered { u64::MAX } else { now + RETRY_FOR_US };
         env.trace.record(now, format_args!("client {} begins {task:?} {group}", self.number));
@@ -204,7 +212,13 @@ impl Client {
         match order {
             Order::Read(key, consistency) => (Task::Read(key), Operation::Get { key: key_name(key), consistency }),
             Order::Put(key, ttl_ms) => {
-                self.write(now, key, Condition::Always, Change::Put { ttl_ms }, true, (scenario, history))
+                let write = PlannedWrite {
+                    key,
+                    condition: Condition::Always,
+                    change: Change::Put { ttl_ms },
+                    idempotent: true,
+                };
+                self.write(now, write, scenario, history)
             }
         }
     }
@@ -242,11 +256,13 @@ impl Client {
             Choice::Put(when, expires) => {
                 let ttl_ms = expires.then(|| self.rng.within(1..=3000));
                 let condition = self.condition(key, when);
-                self.write(now, key, condition, Change::Put { ttl_ms }, idempotent, (scenario, history))
+                let write = PlannedWrite { key, condition, change: Change::Put { ttl_ms }, idempotent };
+                self.write(now, write, scenario, history)
             }
             Choice::Delete(when) => {
                 let condition = self.condition(key, when);
-                self.write(now, key, condition, Change::Delete, idempotent, (scenario, history))
+                let write = PlannedWrite { key, condition, change: Change::Delete, idempotent };
+                self.write(now, write, scenario, history)
             }
         }
     }
@@ -263,12 +279,11 @@ impl Client {
     fn write(
         &mut self,
         now: u64,
-        key: usize,
-        condition: Condition,
-        change: Change,
-        idempotent: bool,
-        (scenario, history): (&Scenario, &mut History),
+        planned: PlannedWrite,
+        scenario: &Scenario,
+        history: &mut History,
     ) -> (Task, Operation) {
+        let PlannedWrite { key, condition, change, idempotent } = planned;
         let id = history.invoke(now, key, condition, change, None);
         let change = match change {
             Change::Put { ttl_ms } => {
@@ -283,7 +298,7 @@ impl Client {
     }
 
     /// Sends the current operation to a member.
-    fn attempt(&mut self, world: (&Scenario, &Map), env: &mut Environment) {
+    fn attempt(&mut self, world: WorldView<'_>, env: &mut Environment) {
         let Some(task) = self.pending.as_mut() else { return };
         let options = RequestOptions {
             group: task.group,
@@ -333,7 +348,7 @@ impl Client {
         &mut self,
         mut task: Pending,
         reply: Reply,
-        world: (&Scenario, &Map),
+        world: WorldView<'_>,
         env: &mut Environment,
         history: &mut History,
     ) -> Result<(), RunError> {
@@ -357,7 +372,7 @@ impl Client {
             }
             Reply::OutcomeUnknown(_) => {
                 self.pending = Some(task);
-                self.on_unknown_outcome(world.0, env);
+                self.on_unknown_outcome(world.scenario, env);
                 return Ok(());
             }
             Reply::Write(outcome) => return self.written(task, outcome, world, env, history),
@@ -387,7 +402,7 @@ impl Client {
                 return Err(RunError::BadResponse("a key-value client received a map response"));
             }
         }
-        self.think(world.0, env);
+        self.think(world.scenario, env);
         Ok(())
     }
 
@@ -395,7 +410,7 @@ impl Client {
         &mut self,
         mut task: Pending,
         outcome: Outcome,
-        world: (&Scenario, &Map),
+        world: WorldView<'_>,
         env: &mut Environment,
         history: &mut History,
     ) -> Result<(), RunError> {
@@ -423,7 +438,7 @@ impl Client {
             Task::Repeat { .. } => {}
             _ => return Err(RunError::BadResponse("a read got a write response")),
         }
-        self.think(world.0, env);
+        self.think(world.scenario, env);
         Ok(())
     }
 
@@ -445,10 +460,10 @@ impl Client {
         task: &Pending,
         page: &Page,
         now: u64,
-        (scenario, map): (&Scenario, &Map),
+        world: WorldView<'_>,
         history: &mut History,
     ) -> Result<(), RunError> {
-        for (key, seen) in page_contents(page, scenario, map, task.group)? {
+        for (key, seen) in page_contents(page, world.scenario, world.map, task.group)? {
             history.reads.push(Read { key, invoked: task.invoked, returned: now, seen });
         }
         Ok(())

@@ -17,9 +17,9 @@ use annulus_core::replica::Replica;
 use annulus_core::txn::Answer;
 
 use crate::environment::Environment;
-use crate::events::{ClientEvent, Event, NodeEvent};
+use crate::events::{ClientEvent, Event};
 use crate::lane;
-use crate::load::{KEYS, Load, LoadClient};
+use crate::load::{KEYS, Load, LoadClient, LoadRequest};
 use crate::node::Member;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -66,7 +66,7 @@ pub fn measure(
     operations: u64,
     clock: &dyn Fn() -> Duration,
 ) -> Result<Growth, lane::Error> {
-    let mut store = Store::new((members, CLIENTS * members), load, clock);
+    let mut store = Store::new(members, CLIENTS * members, load, clock);
     store.start()?;
     store.run_until(|store| store.done >= operations / 4)?;
     let until = store.done + operations;
@@ -78,7 +78,7 @@ pub fn measure(
 /// # Errors
 /// Fails if a member stops with an error.
 pub fn count(load: Load, meter: Meter) -> Result<Growth, lane::Error> {
-    let mut store = Store::new((COUNTED_MEMBERS, COUNTED_CLIENTS), Load::Put, &|| Duration::ZERO);
+    let mut store = Store::new(COUNTED_MEMBERS, COUNTED_CLIENTS, Load::Put, &|| Duration::ZERO);
     store.start()?;
     store.run_until(|store| store.clients.iter().all(|client| client.used_keys > KEYS))?;
     store.load = load;
@@ -104,7 +104,7 @@ struct Store<'a> {
 }
 
 impl<'a> Store<'a> {
-    fn new((members, clients): (usize, usize), load: Load, clock: &'a dyn Fn() -> Duration) -> Self {
+    fn new(members: usize, clients: usize, load: Load, clock: &'a dyn Fn() -> Duration) -> Self {
         let scenario = Scenario::quiet(members);
         let mut rng = Rng::new(members as u64);
         Self {
@@ -233,9 +233,9 @@ impl<'a> Store<'a> {
         self.send(request);
     }
 
-    fn send(&mut self, (group, what): (GroupId, NodeEvent)) {
+    fn send(&mut self, request: LoadRequest) {
         let (low, high) = self.scenario.latency_us;
-        let (member, delay) = (self.leaders[group.0 as usize], self.rng.within(low..=high));
-        self.env.events.after(delay, Event::Node { member, life: None, what });
+        let (member, delay) = (self.leaders[request.group.0 as usize], self.rng.within(low..=high));
+        self.env.events.after(delay, Event::Node { member, life: None, what: request.event });
     }
 }

@@ -97,6 +97,14 @@ struct Step {
     taken: Option<usize>,
 }
 
+/// The point of a search that explains the most completed calls.
+#[derive(Default)]
+struct Furthest {
+    explained: usize,
+    register: Register,
+    candidates: Vec<usize>,
+}
+
 impl<'a> Search<'a> {
     fn new(calls: &'a [Call]) -> Self {
         let pending = (0..calls.len()).filter(|at| calls[*at].returned.is_none()).collect::<Vec<_>>();
@@ -115,7 +123,7 @@ impl<'a> Search<'a> {
     fn run(mut self) -> Result<(), Error> {
         let first = self.step(Register::default(), 0, 0, 0);
         let mut stack = vec![first];
-        let mut best = (0, Register::default(), Vec::new());
+        let mut best = Furthest::default();
         let mut steps = 0;
         while let Some(step) = stack.last_mut() {
             if let Some(taken) = step.taken.take() {
@@ -124,8 +132,12 @@ impl<'a> Search<'a> {
             if step.completed_done == self.completed {
                 return Ok(());
             }
-            if step.completed_done > best.0 || best.2.is_empty() {
-                best = (step.completed_done, step.register, step.candidates.clone());
+            if step.completed_done > best.explained || best.candidates.is_empty() {
+                best = Furthest {
+                    explained: step.completed_done,
+                    register: step.register,
+                    candidates: step.candidates.clone(),
+                };
             }
             let Some(at) = step.candidates.get(step.next).copied().filter(|_| !step.dead) else {
                 let step = stack.pop().expect("there is a last step");
@@ -219,7 +231,8 @@ impl<'a> Search<'a> {
         (candidates, end)
     }
 
-    fn error(&self, (explained, register, candidates): &(usize, Register, Vec<usize>), gave_up: bool) -> Error {
+    fn error(&self, best: &Furthest, gave_up: bool) -> Error {
+        let Furthest { explained, register, candidates } = best;
         let next: Vec<String> = candidates.iter().take(6).map(|at| format!("{:?}", self.calls[*at])).collect();
         let stuck = format!("the register holds {register:?}, and the next call may be {}", next.join(" or "));
         let (explained, operations) = (*explained, self.completed);

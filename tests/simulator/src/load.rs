@@ -30,6 +30,12 @@ pub enum Load {
     Transaction,
 }
 
+/// A request for the leader of a group.
+pub(crate) struct LoadRequest {
+    pub(crate) group: GroupId,
+    pub(crate) event: NodeEvent,
+}
+
 /// A client with one request in flight.
 #[derive(Debug)]
 pub(crate) struct LoadClient {
@@ -43,8 +49,8 @@ impl LoadClient {
         Self { number, used_keys: 0 }
     }
 
-    /// Returns the first request of the next operation, and the group whose leader should get it.
-    pub(crate) fn next_request(&mut self, load: Load, map: &Map) -> (GroupId, NodeEvent) {
+    /// Returns the first request of the next operation.
+    pub(crate) fn next_request(&mut self, load: Load, map: &Map) -> LoadRequest {
         let key = self.next_key();
         let (partition, value) = (map.partition_of(key.bytes()), || Bytes::from(vec![b'v'; VALUE_BYTES]));
         let operation = match load {
@@ -69,22 +75,22 @@ impl LoadClient {
                 let (name, conditions, locks) = (Name::made_up(self.request_id()), Vec::new(), Vec::new());
                 let transaction = Transaction { name, conditions, locks, then, otherwise: Vec::new(), fence: None };
                 let request = TxnRequest { client: self.number, attempt: 0, timeout_ms: TIMEOUT_MS, transaction };
-                return (partition.group(), NodeEvent::TxnRequest(request));
+                return LoadRequest { group: partition.group(), event: NodeEvent::TxnRequest(request) };
             }
         };
         self.request(operation, map)
     }
 
     /// Returns the request that releases the lock that was just granted.
-    pub(crate) fn release(&self, token: u64, map: &Map) -> (GroupId, NodeEvent) {
+    pub(crate) fn release(&self, token: u64, map: &Map) -> LoadRequest {
         self.request(Operation::Lock(lock::Command::Release { name: self.lock_name(), token }), map)
     }
 
     /// Addresses an operation on the current key, or on the lock of the same name.
-    fn request(&self, operation: Operation, map: &Map) -> (GroupId, NodeEvent) {
+    fn request(&self, operation: Operation, map: &Map) -> LoadRequest {
         let (client, group) = (self.number, map.partition_of(&self.name()).group());
         let request = ClientRequest { client, attempt: 0, group, timeout_ms: TIMEOUT_MS, forward: true, operation };
-        (group, NodeEvent::Request(request))
+        LoadRequest { group, event: NodeEvent::Request(request) }
     }
 
     fn next_key(&mut self) -> Key {

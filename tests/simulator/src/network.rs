@@ -81,7 +81,8 @@ impl Network {
     pub fn send(
         &mut self,
         now: u64,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         may_double: bool,
         rng: &mut Rng,
         counters: &mut Counters,

@@ -606,10 +606,9 @@ impl Member {
         let bytes = env.meter.run(|| writer.finish());
         env.work.frames += 1;
         env.work.frame_bytes += bytes.len() as u64;
-        let link = (self.index, to);
         let may_double = matches!(kind, FrameKind::Messages);
         let now = env.events.now();
-        let fate = env.network.send(now, link, may_double, &mut env.rng, &mut env.counters);
+        let fate = env.network.send(now, self.index, to, may_double, &mut env.rng, &mut env.counters);
         match &fate {
             Delivery::Arrives(delays) => {
                 for delay in delays {

@@ -53,6 +53,14 @@ pub struct Attempt {
     pub sent: u64,
 }
 
+/// The part of a run that a client knows.
+#[derive(Clone, Copy)]
+pub struct WorldView<'a> {
+    pub scenario: &'a Scenario,
+    /// The newest map.
+    pub map: &'a Map,
+}
+
 impl Requester {
     /// Creates the requester for the client with this number.
     pub fn new(client: usize) -> Self {
@@ -63,16 +71,16 @@ impl Requester {
     pub fn send(
         &mut self,
         options: RequestOptions<'_>,
-        (scenario, map): (&Scenario, &Map),
+        world: WorldView<'_>,
         rng: &mut Rng,
         env: &mut Environment,
     ) -> Attempt {
         self.attempts += 1;
         let (client, attempt, now) = (self.client, self.attempts, env.events.now());
         let RequestOptions { group, operation, hint, wait_ms, limit_us } = options;
-        let member = hint.unwrap_or_else(|| members_index(rng.pick(&map.members).id));
+        let member = hint.unwrap_or_else(|| members_index(rng.pick(&world.map.members).id));
         let timeout_ms = u32::try_from(*rng.pick(&[100, 300, 1000]) + wait_ms).expect("in range");
-        let forward = rng.chance(scenario.forward);
+        let forward = rng.chance(world.scenario.forward);
         let request = ClientRequest { client, attempt, group, timeout_ms, forward, operation: operation.clone() };
         env.trace.record(now, format_args!("client {client} sends to member {member}, attempt {attempt}"));
         let timeout_us = limit_us.min(u64::from(timeout_ms) * 1000 + GRACE_US);

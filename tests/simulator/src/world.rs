@@ -42,6 +42,7 @@ use crate::names::{CLUSTER, members_index};
 use crate::node::Member;
 use crate::operator::{Fences, Goal, Operator, Slot, View};
 use crate::profile::Profile;
+use crate::requester::WorldView;
 use crate::ring_checks::{self, Ring};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -329,7 +330,7 @@ impl World {
             }
             Event::Client { client, what } if client >= self.clients.len() => self.operator_event(client, what)?,
             Event::Client { client, what } => {
-                let world: (&Scenario, &Map) = (&self.scenario, &self.map);
+                let world = WorldView { scenario: &self.scenario, map: &self.map };
                 self.clients[client].handle(what, world, &mut self.env, &mut self.history)?;
             }
             Event::Watcher { watcher, what } => self.watcher_event(watcher, what)?,
@@ -410,7 +411,7 @@ impl World {
         let Self { scenario, map, locks, txns, moments, history, env, .. } = self;
         if let Some(number) = number.checked_sub(self.lock_clients.len() + self.txn_clients.len()) {
             if let Some(number) = number.checked_sub(self.moment_clients.len()) {
-                return Ok(self.keyspace_clients[number].handle(what, (scenario, map), env)?);
+                return Ok(self.keyspace_clients[number].handle(what, WorldView { scenario, map }, env)?);
             }
             return self.moment_clients[number].handle(what, &mut moment_client::Shared { map, record: moments, env });
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::map::Map;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{Command, KEYSPACE_LEVEL, Name, Read, Request, Txn};
 
@@ -14,7 +13,7 @@ use super::violation::Violation;
 use crate::environment::Environment;
 use crate::events::{ClientEvent, Event};
 use crate::names::members_index;
-use crate::requester::{Attempt, RequestOptions, Requester};
+use crate::requester::{Attempt, RequestOptions, Requester, WorldView};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
@@ -71,15 +70,10 @@ impl KeyspaceClient {
     }
 
     /// Handles a response, a timeout or a wake-up.
-    pub fn handle(
-        &mut self,
-        what: ClientEvent,
-        world: (&Scenario, &Map),
-        env: &mut Environment,
-    ) -> Result<(), Violation> {
+    pub fn handle(&mut self, what: ClientEvent, world: WorldView<'_>, env: &mut Environment) -> Result<(), Violation> {
         let ended = match what {
             // Like the server, the client sends nothing that a member of an older release can't decode.
-            ClientEvent::Next if world.1.level < KEYSPACE_LEVEL => None,
+            ClientEvent::Next if world.map.level < KEYSPACE_LEVEL => None,
             ClientEvent::Next if self.is_idle() => None,
             ClientEvent::Next => {
                 self.send(world, env);
@@ -99,13 +93,13 @@ impl KeyspaceClient {
             }
         }
         if !self.is_idle() {
-            let delay_us = self.generator.rng.within(100..=world.0.keyspaces.think_us);
+            let delay_us = self.generator.rng.within(100..=world.scenario.keyspaces.think_us);
             env.events.after(delay_us, Event::Client { client: self.requester.client, what: ClientEvent::Next });
         }
         Ok(())
     }
 
-    fn send(&mut self, world: (&Scenario, &Map), env: &mut Environment) {
+    fn send(&mut self, world: WorldView<'_>, env: &mut Environment) {
         let (name, now, client) = (self.name.clone(), env.events.now(), self.requester.client);
         let request = match (self.stage, env.keyspaces().truth(&name).current(&name)) {
             (Stage::LastWrite, Some(_)) => Request::Write(name, Command::Txn(Txn::of(self.generator.put(0)))),
@@ -113,7 +107,7 @@ impl KeyspaceClient {
             (_, model) => self.continuation.take().unwrap_or_else(|| self.generator.request(name, model)),
         };
         env.trace.record(now, format_args!("client {client} requests {request:?}"));
-        let (group, rng) = (world.1.partition_of(self.name.bytes()).group(), &mut self.generator.rng);
+        let (group, rng) = (world.map.partition_of(self.name.bytes()).group(), &mut self.generator.rng);
         let (operation, hint) = (&Operation::Keyspace(request.clone()), self.member.take().filter(|_| rng.chance(900)));
         let limit_us = *rng.pick(&[100_000, 300_000, u64::MAX]);
         let attempt =

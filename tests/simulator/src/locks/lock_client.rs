@@ -32,7 +32,7 @@ use crate::events::{ClientEvent, Event};
 use crate::faults::Fault;
 use crate::history::{self, Change, History, WriteId, value_of};
 use crate::names::{key_name, members_index};
-use crate::requester::{Attempt, RequestOptions, Requester, TxnOptions};
+use crate::requester::{Attempt, RequestOptions, Requester, TxnOptions, WorldView};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
@@ -317,7 +317,7 @@ impl LockClient {
             limit_us = limit_us.min(pending.give_up_at - now);
         }
         let options = RequestOptions { group, operation, hint: pending.hint.take(), wait_ms, limit_us };
-        let world = (shared.scenario, shared.map);
+        let world = WorldView { scenario: shared.scenario, map: shared.map };
         pending.attempt = Some(self.requester.send(options, world, &mut self.rng, shared.env));
     }
 

@@ -26,7 +26,7 @@ use crate::events::{ClientEvent, Event};
 use crate::faults::Fault;
 use crate::history::{History, Read};
 use crate::names::{key_name, members_index};
-use crate::requester::{RequestOptions, Requester, TxnOptions};
+use crate::requester::{RequestOptions, Requester, TxnOptions, WorldView};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
@@ -258,7 +258,7 @@ impl TxnClient {
             let group = shared.map.partition_of(account_key(*account_id).bytes()).group();
             let options =
                 RequestOptions { group, operation, hint: pending.hint.take(), wait_ms: 0, limit_us: u64::MAX };
-            let world = (shared.scenario, shared.map);
+            let world = WorldView { scenario: shared.scenario, map: shared.map };
             let attempt = self.requester.send(options, world, &mut self.rng, shared.env);
             pending.tries.push(Try { attempt: attempt.number, member: attempt.member, state: State::Open });
             return;
