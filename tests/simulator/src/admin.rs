@@ -7,6 +7,7 @@ use std::sync::Arc;
 use annulus_core::id::{ClusterId, MemberId};
 use annulus_core::lane::Reply;
 use annulus_core::map::Map;
+use annulus_core::membership::EvictionProgress;
 
 /// The client number reserved for the operator's requests to the map group.
 pub const ADMIN_CLIENT: usize = usize::MAX;
@@ -60,7 +61,5 @@ pub(super) struct Eviction {
     /// The pending request, or `None` after the response was sent.
     pub(super) pending_request: Option<u64>,
     pub(super) began: u64,
-    pub(super) left: u64,
-    /// Time of the last leadership transfer.
-    pub(super) moved: u64,
+    pub(super) progress: EvictionProgress,
 }

@@ -1,7 +1,9 @@
 //! Handles the requests to the admin port of a simulated member.
 
-use annulus_core::id::GroupId;
-use annulus_core::map::MemberState;
+use std::time::Duration;
+
+use annulus_core::membership::{EvictionProgress, Unsettled, Voters};
+use annulus_core::replica::Replica;
 
 use crate::admin::{AdminCommand, AdminResponse, Eviction, Status};
 use crate::environment::Environment;
@@ -9,9 +11,6 @@ use crate::events::Event;
 use crate::network::Delivery;
 use crate::node::Member;
 
-/// An eviction request returns after the first duration, or after the second one without progress.
-const EVICTION_TIMEOUT_US: u64 = 5_000_000;
-const EVICTION_STALLS_AFTER_US: u64 = 600_000;
 /// Time for which a member declines leadership after an eviction.
 const EVICTED_FOR_US: u64 = 60_000_000;
 
@@ -38,9 +37,9 @@ impl Member {
             AdminCommand::Bootstrap(map) => self.bootstrap(number, &map, env),
             AdminCommand::Evict => {
                 let now = env.events.now();
-                let left = self.led();
+                let progress = EvictionProgress::default();
                 let process = self.process.as_mut().expect("the member is running");
-                process.eviction = Some(Eviction { pending_request: Some(number), began: now, left, moved: now });
+                process.eviction = Some(Eviction { pending_request: Some(number), began: now, progress });
                 process.lanes.iter_mut().for_each(|lane| lane.push_evict(true));
                 self.poll_eviction(env);
             }
@@ -49,18 +48,13 @@ impl Member {
 
     /// Responds to the eviction request and ends the eviction, each when due.
     pub(super) fn poll_eviction(&mut self, env: &mut Environment) {
-        let (now, led) = (env.events.now(), self.led());
+        let (now, led) = (env.events.now(), self.voters().filter(|replica| replica.leads()).count());
         let process = self.process.as_mut().expect("the member is running");
         let Some(eviction) = &mut process.eviction else { return };
-        if led < eviction.left {
-            eviction.moved = now;
-        }
-        eviction.left = led;
-        let is_late = now >= eviction.began + EVICTION_TIMEOUT_US || now >= eviction.moved + EVICTION_STALLS_AFTER_US;
-        if (led == 0 || is_late)
+        if eviction.progress.update(Duration::from_micros(now - eviction.began), led)
             && let Some(number) = eviction.pending_request.take()
         {
-            send_admin_response(number, AdminResponse::Evicted(led), env);
+            send_admin_response(number, AdminResponse::Evicted(led as u64), env);
         }
         if now >= eviction.began + EVICTED_FOR_US {
             process.eviction = None;
@@ -68,10 +62,9 @@ impl Member {
         }
     }
 
-    fn led(&self) -> u64 {
-        let lanes = self.process.as_ref().map_or(&[][..], |process| &process.lanes[..]);
-        let replicas = lanes.iter().flat_map(|lane| lane.lane.replicas());
-        replicas.filter(|replica| replica.is_voter() && replica.leads()).count() as u64
+    fn voters(&self) -> impl Iterator<Item = &Replica> {
+        let lanes = self.process.iter().flat_map(|process| &process.lanes);
+        lanes.flat_map(|lane| lane.lane.replicas()).filter(|replica| replica.is_voter())
     }
 
     fn status(&self) -> Status {
@@ -81,27 +74,14 @@ impl Member {
             name: self.name.clone(),
             cluster: map.map(|map| map.cluster),
             epoch: map.map_or(0, |map| map.epoch),
-            ready: self.why_not_ready().is_none(),
+            ready: self.is_ready(),
         }
     }
 
-    /// Returns the reason why the member is not ready, if any. Mirrors the server's `membership` module.
-    pub fn why_not_ready(&self) -> Option<&'static str> {
-        let Some(process) = &self.process else { return Some("the process is not running") };
-        let Some(map) = &process.map else { return Some("the member is not bootstrapped") };
-        let Some(member) = map.member(self.id()) else { return Some("the member was removed") };
-        let (mut replicas, mut settled) = (0, 0);
-        for replica in process.lanes.iter().flat_map(|lane| lane.lane.replicas()).filter(|it| it.is_voter()) {
-            replicas += 1;
-            settled += usize::from(replica.is_settled());
-        }
-        let is_assigned = |group: &GroupId| map.group(*group).is_some_and(|(voters, _)| voters.contains(&self.id()));
-        if settled < replicas {
-            return Some("some replicas have no leader or are behind it");
-        }
-        if replicas < map.groups().filter(is_assigned).count() {
-            return Some("some replicas are still being created");
-        }
-        (member.state == MemberState::Joining).then_some("the member is joining")
+    /// Whether the member is running and settled.
+    pub fn is_ready(&self) -> bool {
+        let map = self.process.as_ref().and_then(|process| process.map.as_deref());
+        let settled = self.voters().filter(|replica| replica.is_settled()).count();
+        Unsettled::of(self.id(), map, Voters { all: self.voters().count(), settled }).is_none()
     }
 }

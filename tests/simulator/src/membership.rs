@@ -1,11 +1,11 @@
-//! Receives, stores and distributes maps. Mirrors the server's `membership` module.
+//! Receives, stores and distributes maps. [`annulus_core::membership`] makes the decisions, as in the server.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use annulus_core::frame::{FrameWriter, Hello, Item};
-use annulus_core::id::{GroupId, MemberId};
+use annulus_core::id::GroupId;
 use annulus_core::map::Map;
+use annulus_core::membership::{self, Received};
 
 use crate::admin::AdminResponse;
 use crate::admin_port::send_admin_response;
@@ -56,10 +56,14 @@ impl Member {
         }
         let own = self.id();
         let process = self.process.as_mut().expect("the member is running");
-        let known = [&process.map, &process.writing, &process.queued].into_iter().flatten().max_by_key(|map| map.epoch);
-        assert!(known.is_none_or(|known| known.cluster == map.cluster), "there is one cluster");
-        // Ignore an initial map that does not include this member.
-        if known.map_or(map.member(own).is_none(), |known| known.epoch >= map.epoch) {
+        let known = process.writing.as_deref().or(process.map.as_deref());
+        let is_accepted = match Received::of(map, known) {
+            Received::First => membership::check_first(own, map, None).is_ok(),
+            Received::Newer => true,
+            Received::NotNewer => false,
+            Received::OtherCluster { .. } => unreachable!("there is one cluster"),
+        };
+        if !is_accepted || process.queued.as_ref().is_some_and(|queued| !membership::replaces(map, queued, known)) {
             return;
         }
         env.trace.record(env.events.now(), format_args!("member {} receives map {}", self.index, map.epoch));
@@ -96,16 +100,11 @@ impl Member {
         }
     }
 
-    /// On the leader of the map group, sends a new map to all other members, including those that it removes.
     fn broadcast_map(&mut self, map: &Arc<Map>, env: &mut Environment) {
         let own = self.id();
         let process = self.process.as_ref().expect("the member is running");
-        if process.calls.leaders.get(GroupId::MAP) != Some(own) {
-            return;
-        }
-        let before = process.map.iter().flat_map(|map| map.members.iter());
-        let to: BTreeSet<MemberId> = map.members.iter().chain(before).map(|member| member.id).collect();
-        for to in to.into_iter().filter(|to| *to != own) {
+        let Some(known) = &process.map else { return };
+        for to in membership::recipients(own, process.calls.leaders.get(GroupId::MAP), known, map) {
             self.send_map(members_index(to), map, env);
         }
     }
@@ -114,22 +113,15 @@ impl Member {
     pub(super) fn bootstrap(&mut self, number: u64, map: &Arc<Map>, env: &mut Environment) {
         let own = self.id();
         let process = self.process.as_mut().expect("the member is running");
-        let known = [&process.map, &process.writing, &process.queued].into_iter().flatten().next().cloned();
-        let refused = match &known {
-            Some(known) if known.cluster != map.cluster => Some(format!("the member belongs to {}", known.cluster)),
-            Some(known) if known.epoch == 1 && known != map => {
-                Some("the store was created with a different map".to_owned())
-            }
-            None if map.member(own).is_none() => Some(format!("the map does not name member {own}")),
-            _ => None,
+        let checked = match process.map.as_ref().or(process.writing.as_ref()) {
+            Some(known) => membership::check_repeated_bootstrap(map, known),
+            None => membership::check_first(own, map, None),
         };
-        match refused {
-            Some(reason) => send_admin_response(number, AdminResponse::Bootstrapped(Err(reason)), env),
-            None if process.map.is_some() => send_admin_response(number, AdminResponse::Bootstrapped(Ok(())), env),
-            None => {
-                process.bootstraps.push(number);
-                self.take_map(map, env);
-            }
+        if checked.is_ok() && process.map.is_none() {
+            process.bootstraps.push(number);
+            return self.take_map(map, env);
         }
+        let result = checked.map_err(|rejection| format!("{rejection:?}"));
+        send_admin_response(number, AdminResponse::Bootstrapped(result), env);
     }
 }

@@ -124,7 +124,7 @@ impl Operated {
 
     /// Whether a member is in the ring and caught up.
     pub fn is_ready(&self, slot: usize) -> bool {
-        self.world.members[slot].why_not_ready().is_none()
+        self.world.members[slot].is_ready()
     }
 
     /// Whether the store is settled and can tolerate the loss of a volume.

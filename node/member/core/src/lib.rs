@@ -28,6 +28,7 @@ pub mod id;
 pub mod keyspace_watch;
 pub mod lane;
 pub mod map;
+pub mod membership;
 pub mod message;
 pub mod moment;
 pub mod partition;

@@ -1,4 +1,4 @@
-//! Joins a store, and follows its map.
+//! Joins a store, and follows its map. [`annulus_core::membership`] makes the decisions.
 //!
 //! ```text
 //!   no map ──first map of an operator or of a peer──▶ map file ─▶ replicas durable ─▶ cluster in the identity ─▶ member
@@ -20,13 +20,14 @@ mod readiness;
 mod recovery;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use annulus_core::frame::{Advertised, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::map::Map;
+use annulus_core::membership::{self, EvictionProgress, JoinRejection, Received, Serving, Unsettled, Voters};
 use annulus_core::recovery::{Phase, Rejection};
 use annulus_storage::{Disk, IdentityFile};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -41,9 +42,6 @@ use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, RecoverySt
 
 /// Retry interval when the inbox of a lane is full.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
-/// Maximum time that an eviction waits in total, and without progress.
-const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
-const EVICTION_STALLS_AFTER: Duration = Duration::from_millis(600);
 /// Interval at which an eviction counts the remaining leaderships.
 const EVICTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -65,7 +63,7 @@ struct Inner {
     /// True once this member has a map.
     joined: watch::Sender<bool>,
     stopping: AtomicBool,
-    serving: readiness::Serving,
+    serving: std::sync::Mutex<Serving>,
     /// Number of the current eviction, or 0. It keeps the timer of one eviction from ending a later one.
     eviction: AtomicU64,
     evictions: AtomicU64,
@@ -151,7 +149,7 @@ impl Membership {
             changing: Mutex::new(()),
             joined,
             stopping: AtomicBool::new(false),
-            serving: readiness::Serving::default(),
+            serving: std::sync::Mutex::default(),
             eviction: AtomicU64::new(0),
             evictions: AtomicU64::new(0),
         };
@@ -168,19 +166,17 @@ impl Membership {
     pub(super) async fn receive_maps(self, mut maps: mpsc::Receiver<Arc<Map>>) {
         while let Some(mut map) = maps.recv().await {
             while let Ok(next) = maps.try_recv() {
-                // A map of another cluster never replaces one of ours, whatever its epoch.
-                let is_ours = |map: &Map| self.inner.shared.map().is_none_or(|known| known.cluster == map.cluster);
-                if !is_ours(&map) || (is_ours(&next) && next.epoch > map.epoch) {
+                if membership::replaces(&next, &map, self.inner.shared.map().as_deref()) {
                     map = next;
                 }
             }
-            match self.inner.shared.map() {
-                Some(known) if known.cluster != map.cluster => {
-                    tracing::warn!(ours = %known.cluster, theirs = %map.cluster, "ignoring a map of another cluster");
+            match Received::of(&map, self.inner.shared.map().as_deref()) {
+                Received::OtherCluster { ours } => {
+                    tracing::warn!(%ours, theirs = %map.cluster, "ignoring a map of another cluster");
                 }
-                Some(known) if known.epoch >= map.epoch => {}
-                Some(_) => self.follow(map).await,
-                None => {
+                Received::NotNewer => {}
+                Received::Newer => self.follow(map).await,
+                Received::First => {
                     let epoch = map.epoch;
                     if let Err(error) = self.join(map).await {
                         tracing::warn!(%error, epoch, "rejected the map of a peer");
@@ -236,16 +232,16 @@ impl Membership {
     /// If this member leads the map group, sends a new map to all members, including those that it removes.
     fn broadcast(&self, known: &Map, map: &Map) {
         let inner = &*self.inner;
-        if inner.shared.leader(GroupId::MAP) != Some(inner.shared.member) {
+        let recipients = membership::recipients(inner.shared.member, inner.shared.leader(GroupId::MAP), known, map);
+        if recipients.is_empty() {
             return;
         }
         let mut frame = FrameWriter::default();
         frame.push(&Item::Map(map.encode()));
         let frame = frame.finish();
-        let gone = known.members.iter().filter(|member| map.member(member.id).is_none());
-        for member in map.members.iter().chain(gone).filter(|member| member.id != inner.shared.member) {
+        for member in recipients {
             // A member that misses the map gets it after its next report, or when its link reconnects.
-            let _ = inner.links.send(member.id, frame.clone());
+            let _ = inner.links.send(member, frame.clone());
         }
     }
 
@@ -270,16 +266,9 @@ impl Membership {
     /// Checks that a first map contains this member, and does not conflict with the map of an interrupted join.
     fn check_first(&self, map: &Map) -> Result<(), BootstrapError> {
         let inner = &*self.inner;
-        if map.member(inner.shared.member).is_none() {
-            return Err(BootstrapError::NotAMember { member: inner.shared.member });
-        }
         let stored = map_file::read(&*inner.disk);
-        let stored = stored.map_err(|error| BootstrapError::Unreachable { reason: with_causes(&error) })?;
-        let is_other = |stored: &Map| stored.cluster != map.cluster || (map.epoch == 1 && stored != map);
-        match stored.filter(is_other) {
-            Some(stored) => Err(BootstrapError::Conflict { ours: stored.cluster, theirs: map.cluster }),
-            None => Ok(()),
-        }
+        membership::check_first(inner.shared.member, map, stored.as_ref().ok().and_then(Option::as_ref))?;
+        stored.map(drop).map_err(|error| BootstrapError::Unreachable { reason: with_causes(&error) })
     }
 
     /// Creates the store with `map` as its first map. Succeeds if that was already done.
@@ -298,10 +287,7 @@ impl Membership {
         let inner = &*self.inner;
         let _guard = inner.changing.lock().await;
         if let Some(ours) = inner.shared.map() {
-            // After the first change, the first map is gone. Only the cluster id can be compared.
-            let is_the_same = if ours.epoch == 1 { *ours == map } else { ours.cluster == map.cluster };
-            let conflict = BootstrapError::Conflict { ours: ours.cluster, theirs: map.cluster };
-            return if is_the_same { Ok(()) } else { Err(conflict) };
+            return Ok(membership::check_repeated_bootstrap(&map, &ours)?);
         }
         self.check_first(&map)?;
         let failed = |error: &dyn std::error::Error| BootstrapError::Unreachable { reason: with_causes(error) };
@@ -362,17 +348,14 @@ impl Membership {
                 this.end_eviction();
             }
         });
-        let (deadline, mut moved_at) = (Instant::now() + EVICTION_TIMEOUT, Instant::now());
-        let mut left = self.leader_count();
-        while left > 0 && Instant::now() < deadline && moved_at.elapsed() < EVICTION_STALLS_AFTER {
-            sleep(EVICTION_POLL_INTERVAL).await;
-            let now = self.leader_count();
-            if now < left {
-                moved_at = Instant::now();
+        let (began, mut progress) = (Instant::now(), EvictionProgress::default());
+        loop {
+            let left = self.leader_count();
+            if progress.update(began.elapsed(), left) {
+                return left;
             }
-            left = now;
+            sleep(EVICTION_POLL_INTERVAL).await;
         }
-        left
     }
 
     /// Ends an eviction, so that this member may lead again.
@@ -404,9 +387,12 @@ impl Membership {
             shared.gauges.iter().map(|gauges| of(gauges).load(Ordering::Relaxed)).sum::<usize>()
         };
         let (replicas, settled) = (sum(|gauges| &gauges.replicas), sum(|gauges| &gauges.settled));
-        let unsettled = readiness::why_not_ready(map.as_deref(), shared.member, replicas, settled, links);
-        let (obstacle, is_stopping) = (phase_obstacle(shared.phase()), inner.stopping.load(Ordering::Relaxed));
-        let can_serve = inner.serving.update(unsettled.is_none(), sum(|gauges| &gauges.in_contact), replicas)
+        let unsettled = Unsettled::of(shared.member, map.as_deref(), Voters { all: replicas, settled });
+        let unsettled = unsettled.map(|reason| readiness::describe(reason, links));
+        let (obstacle, is_stopping) =
+            (readiness::phase_obstacle(shared.phase()), inner.stopping.load(Ordering::Relaxed));
+        let serving = || inner.serving.lock().unwrap_or_else(PoisonError::into_inner);
+        let can_serve = serving().update(unsettled.is_none(), sum(|gauges| &gauges.in_contact), replicas)
             && map.as_ref().is_some_and(|map| map.member(shared.member).is_some())
             && obstacle.is_none()
             && !is_stopping;
@@ -486,14 +472,12 @@ impl Membership {
     }
 }
 
-/// Returns the reason why a member in this phase of a recovery is not ready.
-fn phase_obstacle(phase: Phase) -> Option<String> {
-    match phase {
-        Phase::Normal => None,
-        Phase::Paused(_) => {
-            Some("this member is paused for a recovery; if that was interrupted, run it again".to_owned())
+impl From<JoinRejection> for BootstrapError {
+    fn from(rejection: JoinRejection) -> Self {
+        match rejection {
+            JoinRejection::NotAMember(member) => Self::NotAMember { member },
+            JoinRejection::Conflict { ours, theirs } => Self::Conflict { ours, theirs },
         }
-        Phase::GivenUp => Some(Rejection::GivenUp.to_string()),
     }
 }
 
