@@ -44,6 +44,16 @@ pub enum Fault {
     DiskFull,
     /// The disk failed to persist writes that it had accepted.
     FailedSync,
+    /// A write waited for the memory of its lane.
+    WriteDelayed,
+    /// Such a write was rejected in the end.
+    WriteDelayedTooLong,
+    /// A write was rejected, because too many others waited.
+    WriteQueueFull,
+    /// An append waited for a sync or a checkpoint of the follower.
+    AppendDelayed,
+    /// An append was dropped, because too many others waited.
+    AppendQueueFull,
     MoveStarted,
     MoveFinished,
     MoveCancelled,
@@ -146,7 +156,7 @@ pub enum Fault {
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 72] = [
+pub const ALL: [Fault; 77] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -165,6 +175,11 @@ pub const ALL: [Fault; 72] = [
     Fault::SlowDisk,
     Fault::DiskFull,
     Fault::FailedSync,
+    Fault::WriteDelayed,
+    Fault::WriteDelayedTooLong,
+    Fault::WriteQueueFull,
+    Fault::AppendDelayed,
+    Fault::AppendQueueFull,
     Fault::MoveStarted,
     Fault::MoveFinished,
     Fault::MoveCancelled,

@@ -9,40 +9,30 @@
 //! ```
 //!
 //! These steps take no time. The member calls `*_done` after a simulated delay, so a crash before that loses the work.
-//! The order of steps is the same as in `annulus_node::runtime`.
+//! [`annulus_core::flow`] makes the decisions, as in the server.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
-use annulus_core::id::GroupId;
-use annulus_core::lane::{DiskState, GroupWrite, Input, Inspection, Lane, Output, Pressure, Writes};
+use annulus_core::flow::{Admission, FlowControl, Incoming, payload};
+use annulus_core::id::{GroupId, RequestId};
+use annulus_core::lane::{GroupWrite, Input, Inspection, Lane, Output, Refusal, Reply, Request, Writes};
 use annulus_core::map::Map;
 use annulus_core::partition;
 use annulus_core::replica::Replica;
-use annulus_core::state::State;
 use annulus_core::time::Instant;
 use annulus_storage::{
-    self as storage, Checkpointed, Checkpointer, FollowUp, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Wal,
+    self as storage, Checkpointed, Checkpointer, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Volume, Wal,
 };
 use bytes::Bytes;
 
-/// Maximum number of rounds that are not yet durable. At this limit, the lane accepts no inputs.
-const ROUNDS_IN_FLIGHT: usize = 64;
+use crate::faults::{Counters, Fault};
+use crate::scenario::Scenario;
+
 /// Size of the records that an inspection reads per tick.
 const INSPECTED_BYTES_PER_TICK: usize = 32 << 10;
 /// Upper bound on the size of an entry without a payload.
 const SHORT_ENTRY_BYTES: usize = 16;
-
-/// Thresholds that trigger a checkpoint.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// A checkpoint is due at this overlay size. While another overlay is frozen, the lane rejects writes at this size,
-    /// and replicated entries at twice this size.
-    pub overlay_bytes: usize,
-    /// A checkpoint is due when the overlay is this old.
-    pub overlay_age: Duration,
-}
 
 /// A fatal error of a lane.
 #[derive(Debug, thiserror::Error)]
@@ -62,23 +52,18 @@ pub struct LaneThreads {
     wal: Wal,
     checkpointer: Checkpointer,
     identity: Arc<IdentityFile>,
-    space: LaneSpace,
-    limits: Limits,
+    volume: Volume,
+    flow: FlowControl<LaneSpace, RequestId>,
     inbox: Vec<InboxMessage>,
+    is_tick_due: bool,
+    /// Replies to requests that have not reached the lane.
+    rejections: Vec<(RequestId, Reply)>,
     events: Vec<LaneEvent>,
     wal_queue: VecDeque<WalCommand>,
     wal_work: Option<WalWork>,
     checkpoint: Option<(Frozen, Segment)>,
-    checkpointing: bool,
     inspections: Vec<Inspection>,
-    /// The overlay filled up during the last checkpoint, so the next one starts immediately.
-    behind: bool,
-    follow_up: FollowUp,
-    checkpoint_waits: bool,
-    disk: DiskState,
-    wal_waits: bool,
     reported_full: bool,
-    overlay_since: Instant,
     rounds: u64,
     layering: u64,
     round_scheduled: bool,
@@ -86,7 +71,7 @@ pub struct LaneThreads {
     /// Last time at which a round drained the inbox.
     drained_at: Instant,
     drained_before_tick: Instant,
-    extensions: u64,
+    counters: Counters,
     /// If set, the index up to which the applied entries of each partition were collected.
     collected: Option<BTreeMap<GroupId, u64>>,
     applied_entries: Vec<(GroupId, u64, Bytes)>,
@@ -133,52 +118,58 @@ pub enum WalDone {
 impl LaneThreads {
     /// The threads of a lane that has just been opened.
     pub fn new(
-        (number, lanes): (u32, u32),
-        lane: Lane<LaneState>,
-        (wal, checkpointer): (Wal, Checkpointer),
+        number: u32,
+        mut lane: Lane<LaneState>,
+        wal: Wal,
+        checkpointer: Checkpointer,
         identity: Arc<IdentityFile>,
-        limits: Limits,
+        scenario: &Scenario,
         now: Instant,
     ) -> Self {
         let space = checkpointer.space();
         Self {
             number,
-            lanes,
+            lanes: scenario.lanes,
+            volume: space.volume().clone(),
+            flow: FlowControl::new(&mut lane, space, scenario.budgets(), scenario.limits, now),
             lane,
             wal,
             checkpointer,
             identity,
-            space,
-            limits,
             inbox: Vec::new(),
+            is_tick_due: false,
+            rejections: Vec::new(),
             events: Vec::new(),
             wal_queue: VecDeque::new(),
             wal_work: None,
             checkpoint: None,
-            checkpointing: false,
             inspections: Vec::new(),
-            behind: false,
-            follow_up: FollowUp::NotNeeded,
-            checkpoint_waits: false,
-            disk: DiskState::default(),
-            wal_waits: false,
             reported_full: false,
-            overlay_since: now,
             rounds: 0,
             layering: 0,
             round_scheduled: false,
             ticked: now,
             drained_at: now,
             drained_before_tick: now,
-            extensions: 0,
+            counters: Counters::default(),
             collected: None,
             applied_entries: Vec::new(),
         }
     }
 
-    /// Queues an input for the next round.
+    /// Queues an input for the next round, if there is memory for it.
     pub fn push(&mut self, input: Input) {
-        self.inbox.push(InboxMessage::Input(input));
+        match &input {
+            Input::Tick => self.is_tick_due = true,
+            Input::Request(request) if !self.flow.queued().add_request(&request.operation) => {
+                self.counters.add(Fault::WriteQueueFull, 1);
+                self.rejections.push((request.id, Reply::Refused(Refusal::Busy)));
+            }
+            Input::Peer { message, .. } if !self.flow.queued().add_message(message) => {
+                self.counters.add(Fault::AppendQueueFull, 1)
+            }
+            _ => self.inbox.push(InboxMessage::Input(input)),
+        }
     }
 
     /// Puts a newer map into the inbox.
@@ -193,8 +184,11 @@ impl LaneThreads {
 
     /// Returns true if the caller must schedule a round: there is work, and no round is scheduled yet.
     pub fn schedule_round(&mut self) -> bool {
-        let has_work =
-            (self.takes_inputs() && !self.inbox.is_empty()) || !self.events.is_empty() || self.lane.can_apply();
+        let has_work = self.flow.takes_inputs() && !self.inbox.is_empty()
+            || !self.events.is_empty()
+            || !self.rejections.is_empty()
+            || self.wakes_own_thread()
+            || self.flow.needs_round(&self.lane);
         has_work && !std::mem::replace(&mut self.round_scheduled, true)
     }
 
@@ -218,9 +212,9 @@ impl LaneThreads {
         self.drained_before_tick
     }
 
-    /// Returns and resets the number of times that leaders in this lane extended all leases.
-    pub fn take_extensions(&mut self) -> u64 {
-        std::mem::take(&mut self.extensions)
+    /// Returns and resets the counts of rare situations.
+    pub fn take_counters(&mut self) -> Counters {
+        std::mem::take(&mut self.counters)
     }
 
     /// Starts to collect the entries that partitions apply.
@@ -243,44 +237,96 @@ impl LaneThreads {
         }
     }
 
-    fn takes_inputs(&self) -> bool {
-        self.lane.rounds_in_flight() < ROUNDS_IN_FLIGHT
+    /// Whether the next round runs on the lane's own thread. Only that thread begins checkpoints.
+    fn wakes_own_thread(&self) -> bool {
+        self.is_tick_due || self.flow.is_checkpoint_due()
     }
 
-    /// Runs one round of the lane thread.
+    /// Runs one round.
     pub fn round(&mut self, now: Instant) -> Result<Output, Error> {
         self.round_scheduled = false;
         self.rounds += 1;
-        let takes = self.takes_inputs();
+        let (takes, is_own_thread) = (self.flow.takes_inputs(), self.wakes_own_thread());
         let inputs = if takes { std::mem::take(&mut self.inbox) } else { Vec::new() };
         let drained_at = self.drained_at;
         self.drained_at = if takes { now } else { drained_at };
         for event in std::mem::take(&mut self.events) {
             self.event(now, event)?;
         }
-        for message in inputs {
-            match message {
-                InboxMessage::Input(input) => {
-                    if matches!(input, Input::Tick) {
-                        (self.ticked, self.drained_before_tick) = (now, drained_at);
-                        self.space.volume().tend();
-                        self.lane.set_wall_clock(now.0 / 1000);
-                        self.inspect(now)?;
-                    }
-                    self.lane.step(now, input)?;
-                }
-                InboxMessage::Map(map) => {
-                    let (number, lanes) = (self.number, self.lanes);
-                    let mine = |group: GroupId| group.0 % lanes == number;
-                    match self.lane.map() {
-                        None if map.epoch == 1 => self.lane.bootstrap(&map, mine, now)?,
-                        _ => self.lane.adopt(&map, mine, now)?,
-                    }
-                }
-                InboxMessage::Evict(evicted) => self.lane.evict(evicted),
-            }
+        self.flow.begin_inputs(&mut self.lane);
+        while let Some(admission) = self.flow.release(&self.lane) {
+            self.execute(now, admission)?;
         }
-        self.end_round(now)
+        for rejection in self.flow.take_expired(now) {
+            self.counters.add(Fault::WriteDelayedTooLong, 1);
+            self.execute(now, rejection)?;
+        }
+        for message in inputs {
+            self.input(now, message)?;
+            self.flow.count_replies(&mut self.lane);
+        }
+        if std::mem::take(&mut self.is_tick_due) {
+            (self.ticked, self.drained_before_tick) = (now, drained_at);
+            self.volume.tend();
+            self.lane.set_wall_clock(now.0 / 1000);
+            self.inspect(now)?;
+            self.lane.step(now, Input::Tick)?;
+        }
+        let output = self.end_round(now)?;
+        if is_own_thread && let Some(base) = self.flow.begin_checkpoint(now, &mut self.lane) {
+            let frozen = self.lane.state_mut().freeze().expect("no other overlay is frozen");
+            self.layering += 1;
+            // In the WAL's order the base comes before everything that is applied from now on.
+            self.wal_queue.push_back(WalCommand::Rotate(base, frozen));
+        }
+        Ok(output)
+    }
+
+    fn input(&mut self, now: Instant, message: InboxMessage) -> Result<(), Error> {
+        match message {
+            InboxMessage::Input(Input::Request(Request { id, group, deadline, operation })) => {
+                match self.flow.admit_request(now, &self.lane, Incoming { group, operation, deadline, reply_to: id }) {
+                    Some(admission) => self.execute(now, admission)?,
+                    None => self.counters.add(Fault::WriteDelayed, 1),
+                }
+            }
+            InboxMessage::Input(Input::Peer { from, message }) => match self.flow.admit_message(from, message) {
+                Some(admission) => self.execute(now, admission)?,
+                None => self.counters.add(Fault::AppendDelayed, 1),
+            },
+            InboxMessage::Input(input) => self.lane.step(now, input)?,
+            InboxMessage::Map(map) => {
+                let (number, lanes) = (self.number, self.lanes);
+                let mine = |group: GroupId| group.0 % lanes == number;
+                match self.lane.map() {
+                    None if map.epoch == 1 => self.lane.bootstrap(&map, mine, now)?,
+                    _ => self.lane.adopt(&map, mine, now)?,
+                }
+            }
+            InboxMessage::Evict(evicted) => self.lane.evict(evicted),
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, now: Instant, admission: Admission<RequestId>) -> Result<(), Error> {
+        match admission {
+            Admission::Request(Incoming { group, operation, deadline, reply_to: id }) => {
+                self.lane.step(now, Input::Request(Request { id, group, deadline, operation }))?;
+            }
+            Admission::Message { from, message } => self.lane.step(now, Input::Peer { from, message })?,
+            Admission::Rejected(id, refusal) => self.rejections.push((id, Reply::Refused(refusal))),
+        }
+        Ok(())
+    }
+
+    /// Panics if an invariant of the flow control is violated.
+    pub fn check_flow(&self) {
+        let sizes = self.inbox.iter().filter_map(|message| match message {
+            InboxMessage::Input(Input::Request(request)) => payload::of_write(&request.operation),
+            InboxMessage::Input(Input::Peer { message, .. }) => payload::of_append(message),
+            _ => None,
+        });
+        self.flow.check(&self.lane, sizes.sum());
     }
 
     /// Does the work of the inspection thread since the last tick.
@@ -304,41 +350,33 @@ impl LaneThreads {
         match event {
             LaneEvent::Persisted(rounds) => {
                 for writes in rounds {
-                    self.lane.step(now, Input::Persisted(writes.into_durable()))?;
+                    self.flow.persisted(now, &mut self.lane, writes.into_durable())?;
                 }
             }
             LaneEvent::Checkpointed(checkpointed) => {
-                self.follow_up = checkpointed.follow_up();
+                self.flow.checkpointed(checkpointed.follow_up());
                 self.lane.state_mut().checkpointed(checkpointed);
                 self.layering += 1;
-                self.checkpointing = false;
             }
-            LaneEvent::DiskFull(full) => self.wal_waits = full,
+            LaneEvent::DiskFull(full) => self.flow.set_wal_full(&mut self.lane, full),
         }
         Ok(())
     }
 
     /// Finishes a round and returns its output. Also used for the first round, which has no inputs.
     pub fn end_round(&mut self, now: Instant) -> Result<Output, Error> {
-        let (disk, free_bytes) = self.space.plan(self.lane.state());
-        self.disk = if self.wal_waits { DiskState::Full } else { disk };
-        self.lane.set_disk(self.disk, free_bytes);
-        self.lane.set_disk_size(self.space.volume().total_bytes());
-        let pressure = self.pressure();
-        self.behind |= pressure != Pressure::None;
-        self.lane.set_pressure(pressure);
-        let mut output = self.lane.take_output(now)?;
+        let mut output = self.flow.take_output(now, &mut self.lane)?;
+        output.replies.append(&mut self.rejections);
         if self.lane.sends_snapshots_in(now).is_some() {
             output.sends.extend(self.lane.send_snapshots(now)?);
         }
         if let Some(writes) = output.writes.take() {
-            self.extensions += self.count_extensions(&writes);
+            self.counters.add(Fault::LeasesExtended, self.count_extensions(&writes));
             self.wal_queue.push_back(WalCommand::Append(writes));
         }
         self.inspections.extend(self.lane.take_inspections(now)?);
         self.collect();
-        self.lane.limit_logs(self.limits.overlay_bytes);
-        self.checkpoint_if_due(now);
+        self.flow.end_round(now, &mut self.lane);
         Ok(output)
     }
 
@@ -349,50 +387,6 @@ impl LaneThreads {
         let short = entries.filter(|entry| !entry.data.is_empty() && entry.data.len() <= SHORT_ENTRY_BYTES);
         let extends = |entry: partition::Entry| entry.command == partition::Command::ExtendLeases;
         short.filter(|entry| partition::Entry::decode(entry.data.clone()).is_ok_and(extends)).count() as u64
-    }
-
-    fn overlay_bytes(&self) -> usize {
-        self.space.overlay_bytes(self.lane.state(), self.limits.overlay_bytes)
-    }
-
-    fn pressure(&self) -> Pressure {
-        let bytes = self.lane.state().overlay_bytes();
-        let load = if self.checkpoint_waits { bytes } else { self.overlay_bytes() };
-        let is_written = self.checkpointing || self.checkpoint_waits;
-        if !is_written || load < self.limits.overlay_bytes / 2 {
-            Pressure::None
-        } else if load < self.limits.overlay_bytes {
-            Pressure::HoldSnapshots
-        } else if bytes < 2 * self.limits.overlay_bytes {
-            Pressure::RefuseWrites
-        } else {
-            Pressure::RefuseEntries
-        }
-    }
-
-    fn checkpoint_if_due(&mut self, now: Instant) {
-        let bytes = self.overlay_bytes();
-        let has_work = bytes > 0 || self.follow_up != FollowUp::NotNeeded;
-        if !has_work {
-            self.overlay_since = now;
-        }
-        let max_age = self.follow_up.max_age(self.disk, self.limits.overlay_age);
-        let due = self.behind || bytes >= self.limits.overlay_bytes || now.since(self.overlay_since) >= max_age;
-        if !has_work || !due || self.checkpointing {
-            return;
-        }
-        self.checkpoint_waits = !self.space.has_space(self.lane.state());
-        if self.checkpoint_waits {
-            return;
-        }
-        let base = self.lane.begin_checkpoint();
-        let frozen = self.lane.state_mut().freeze().expect("no other overlay is frozen");
-        self.layering += 1;
-        // In the WAL's order the base comes before everything that is applied from now on.
-        self.wal_queue.push_back(WalCommand::Rotate(base, frozen));
-        self.checkpointing = true;
-        self.behind = false;
-        self.overlay_since = now;
     }
 
     /// Starts the next queued work if the WAL thread is idle. Returns whether work was started.
@@ -478,12 +472,7 @@ impl LaneThreads {
 
     /// Whether a checkpoint has started and not ended.
     pub fn is_checkpointing(&self) -> bool {
-        self.checkpointing
-    }
-
-    /// Returns the disk state as of the last round.
-    pub fn disk_state(&self) -> DiskState {
-        self.disk
+        self.flow.is_checkpointing()
     }
 
     /// Completes the checkpoint of the frozen overlay.

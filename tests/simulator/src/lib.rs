@@ -17,8 +17,8 @@
 //! `operated` provides the same store to tests that control the machines and run the real operator. Those tests start
 //! and stop members, and send requests to their admin ports (`admin`).
 //!
-//! The core and the storage, including redb, are production code. So are the decisions of routers and
-//! coordinators. Only threads, sockets and timers are modelled, as
+//! The core and the storage, including redb, are production code. So are the decisions of flow control, membership,
+//! routers and coordinators. Only threads, sockets and timers are modelled, as
 //! steps in the event queue. The simulator never reads a real clock, and its only source of randomness is
 //! [`rng::Rng`].
 

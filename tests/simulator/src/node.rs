@@ -259,9 +259,6 @@ impl Member {
             identity.set_mark(number, opened.mark)?;
             let mut lane = Lane::recover(settings.clone(), opened.state, opened.replay, now)?;
             lane.limit_history(scenario.watches.history_bytes);
-            if env.keyspaces.is_some() {
-                lane.limit_overlay(scenario.limits.overlay_bytes);
-            }
             scenario.check_interval.inspect(|interval| lane.schedule_checks(now, *interval));
             let mine = |group: GroupId| group.0 % scenario.lanes == number;
             match &self.map {
@@ -269,8 +266,8 @@ impl Member {
                 Some(map) => lane.adopt(map, mine, now)?,
                 None => {}
             }
-            let (threads, number) = ((opened.wal, opened.checkpointer), (number, scenario.lanes));
-            lanes.push(LaneThreads::new(number, lane, threads, Arc::clone(&identity), scenario.limits, now));
+            let identity = Arc::clone(&identity);
+            lanes.push(LaneThreads::new(number, lane, opened.wal, opened.checkpointer, identity, scenario, now));
         }
         if scenario.watches.watchers > 0 || env.keyspaces.is_some() {
             lanes.iter_mut().for_each(LaneThreads::collect_applied_entries);
@@ -346,7 +343,7 @@ impl Member {
             NodeEvent::Round { lane } => {
                 env.work.rounds += 1;
                 let output = env.meter.run(|| self.lanes()[lane].round(now))?;
-                env.counters.add(Fault::LeasesExtended, self.lanes()[lane].take_extensions());
+                env.counters.merge(&self.lanes()[lane].take_counters());
                 if let Some(record) = &mut env.keyspaces {
                     record.count_backlogs(self.lanes()[lane].lane.replicas());
                 }
@@ -438,6 +435,7 @@ impl Member {
         let process = self.process.as_mut().expect("the member is running");
         let lanes = process.lanes.len();
         let lane = &process.lanes[number];
+        lane.check_flow();
         for (at, seen) in process.seen.iter_mut().enumerate().filter(|(at, _)| at % lanes == number) {
             match lane.lane.replica(group_id(at)).filter(|replica| !replica.is_blank()) {
                 Some(replica) => {

@@ -5,9 +5,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use annulus_core::flow::{Budgets, Limits};
 use annulus_core::lane::LogBudget;
 
-use crate::lane::Limits;
 use crate::locks::Plan;
 use crate::profile::Profile;
 use crate::rng::Rng;
@@ -163,6 +163,8 @@ pub struct Scenario {
     /// Rounds between consistency checks of a lane's records. 0 disables the checks.
     pub check_every: u64,
     pub limits: Limits,
+    /// See [`Budgets::proposed`].
+    pub proposed_bytes: usize,
     pub locks: Plan,
     pub txns: txns::Plan,
     pub watches: watches::Plan,
@@ -222,6 +224,7 @@ impl Scenario {
                 overlay_bytes: overlay,
                 overlay_age: Duration::from_millis(*rng.pick(&[300, 1000, 5000])),
             },
+            proposed_bytes: 0,
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
@@ -236,6 +239,8 @@ impl Scenario {
         scenario.txns = txns::Plan::draw(rng, profile);
         scenario.draw_watches(profile, rng);
         scenario.draw_damage(profile, rng);
+        // A few small writes fill the smallest budget. With the largest, inputs wait only for checkpoints.
+        scenario.proposed_bytes = *rng.pick(&[1 << 10, 8 << 10, 1 << 20, 1 << 20]);
         scenario
     }
 
@@ -309,6 +314,7 @@ impl Scenario {
             map_write_us: 500..=MILLI,
             check_every: 0,
             limits: Limits { overlay_bytes: 64 << 20, overlay_age: Duration::from_secs(60) },
+            proposed_bytes: 32 << 20,
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
@@ -359,6 +365,13 @@ impl Scenario {
         self.commands.resize = 0;
         self.faults.retain(|(_, kind)| *kind != Kind::LoseVolume);
         self.faults.extend([(24, Kind::DamageState), (1, Kind::DamageWal), (6, Kind::ChangeRecord)]);
+    }
+
+    /// Returns the memory budgets of each lane.
+    pub fn budgets(&self) -> Budgets {
+        let budgets = Budgets::new(self.proposed_bytes, 4 * self.proposed_bytes, self.log_budget);
+        // A value counts until it is dropped, and the checks keep the values that clients have read.
+        Budgets { read_values: 1 << 30, ..budgets }
     }
 
     /// Returns the maximum number of members in the run.

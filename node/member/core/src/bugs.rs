@@ -140,6 +140,8 @@ pub enum Bug {
     DifferenceIgnored,
     /// A leader sends the entries that it has kept on its disk without their content.
     StoredEntriesEmpty,
+    /// The appends of a leader wait until the follower has applied earlier entries.
+    AppendWaitsForCommit,
     /// A request ends with the rejection of its last attempt, although an earlier attempt had an unknown outcome.
     UnknownOutcomeForgotten,
     /// A partition does not find the outcomes that share a record.
@@ -159,7 +161,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 55] = [
+pub const ALL: [(&str, Bug); 56] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -207,6 +209,7 @@ pub const ALL: [(&str, Bug); 55] = [
     ("snapshot-not-verified", Bug::SnapshotNotVerified),
     ("difference-ignored", Bug::DifferenceIgnored),
     ("stored-entries-empty", Bug::StoredEntriesEmpty),
+    ("append-waits-for-commit", Bug::AppendWaitsForCommit),
     ("unknown-outcome-forgotten", Bug::UnknownOutcomeForgotten),
     ("batched-outcome-ignored", Bug::BatchedOutcomeIgnored),
     ("keyspace-read-without-lease", Bug::KeyspaceReadWithoutLease),

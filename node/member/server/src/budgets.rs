@@ -8,6 +8,7 @@
 //!                                       └─▶ links ─▶ (follower) queued_appends ─▶ undurable ─▶ overlay, history, log
 //! ```
 
+use annulus_core::flow;
 use annulus_core::lane::LogBudget;
 use annulus_core::partition::MAX_VALUE_BYTES;
 use annulus_http::MemoryLimit;
@@ -49,26 +50,12 @@ pub struct Budgets {
 /// The memory for each purpose in one lane, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LaneBudgets {
-    /// Writes that wait for the lane, including those that other members have forwarded.
-    pub queued_writes: usize,
-    /// Entries and snapshot chunks of leaders that wait for the lane.
-    pub queued_appends: usize,
-    /// Writes wait while the groups led here have this much in unapplied entries.
-    pub proposed: usize,
-    /// Writes also wait while all groups together have this much in unapplied entries.
-    pub unapplied: usize,
-    /// Entries and snapshot chunks of leaders wait while this much is not durable.
-    pub undurable: usize,
-    /// Unacknowledged snapshot chunks for each other member.
-    pub snapshot_chunks: usize,
-    /// Large values that the lane has read, until they are sent.
-    pub read_values: usize,
+    /// Data that passes through the lane.
+    pub flow: flow::Budgets,
     /// Cache of the redb file, unless the configuration has a size. A checkpoint needs half as much again to sort its writes.
     pub cache: usize,
     /// Changes since the last checkpoint, unless the configuration has a size.
     pub overlay: usize,
-    /// A checkpoint is due when the WAL has grown by this much. A restart reads the WAL into memory.
-    pub segment: usize,
     /// Applied entries that are kept for followers that lag.
     pub log: LogBudget,
 }
@@ -114,21 +101,16 @@ impl Budgets {
     pub fn of_lane(&self, lanes: usize) -> LaneBudgets {
         let share = self.limit_bytes() / lanes.max(1);
         let proposed = (share / 64).clamp(MIB, 256 * MIB);
+        let segment = (share / 24).clamp(4 * MIB, 256 * MIB);
+        let log = LogBudget {
+            everyone_bytes: (share / 128).clamp(MIB, 4 * MIB),
+            needed_bytes: (share / 16).clamp(4 * MIB, 64 * MIB),
+        };
         LaneBudgets {
-            queued_writes: 4 * proposed,
-            queued_appends: 2 * proposed,
-            proposed,
-            unapplied: 4 * proposed,
-            undurable: 2 * proposed,
-            snapshot_chunks: proposed,
-            read_values: 8 * proposed,
+            flow: flow::Budgets::new(proposed, segment, log),
             cache: self.cache.min(share / 6).max(4 * MIB),
             overlay: (share / 32).clamp(2 * MIB, 32 * MIB),
-            segment: (share / 24).clamp(4 * MIB, 256 * MIB),
-            log: LogBudget {
-                everyone_bytes: (share / 128).clamp(MIB, 4 * MIB),
-                needed_bytes: (share / 16).clamp(4 * MIB, 64 * MIB),
-            },
+            log,
         }
     }
 
@@ -187,11 +169,10 @@ mod tests {
             let budgets = Budgets::of(Some(MemoryLimit { bytes: (mib * MIB) as u64, is_of_group: true }));
             let Budgets { bodies, replies, links, history, .. } = budgets;
             let lanes = budgets.lanes(128);
-            let LaneBudgets { queued_writes, queued_appends, unapplied, cache, overlay, log, .. } =
-                budgets.of_lane(lanes);
+            let LaneBudgets { flow, cache, overlay, log } = budgets.of_lane(lanes);
             // The active and the frozen overlay can each reach twice their size.
-            let changes = unapplied + 4 * overlay + log.everyone_bytes + log.needed_bytes;
-            let lane = cache + cache / 2 + queued_writes + queued_appends + changes;
+            let changes = flow.unapplied + 4 * overlay + log.everyone_bytes + log.needed_bytes;
+            let lane = cache + cache / 2 + flow.queued_writes + flow.queued_appends + changes;
             assert!(bodies + replies + links + history + lanes * lane <= mib * MIB * 9 / 10, "{mib} MiB");
         }
     }

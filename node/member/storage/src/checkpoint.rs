@@ -27,9 +27,10 @@
 use std::io;
 use std::sync::Arc;
 
+use annulus_core::flow::FollowUp;
 use redb::Database;
 
-use super::checkpoint_stages::{Checkpointed, FollowUp, Frozen, Segment};
+use super::checkpoint_stages::{Checkpointed, Frozen, Segment};
 use super::commit::Commit;
 use super::disk::Disk;
 use super::error::{Error, Result};

@@ -2,15 +2,11 @@
 //! complete. [`super::checkpoint`] shows their order.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use annulus_core::lane::DiskState;
+use annulus_core::flow::FollowUp;
 
 use super::overlay::Overlay;
 use super::tables::Tables;
-
-/// Maximum age of an overlay on a full disk, or while many pages are unused. A checkpoint frees the space of deleted keys.
-const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// An immutable overlay that is waiting for its checkpoint.
 #[derive(Debug)]
@@ -42,24 +38,6 @@ pub struct Checkpointed {
     pub(super) segment: Segment,
     pub(super) number: u64,
     pub(super) follow_up: FollowUp,
-}
-
-/// Whether another checkpoint would return space to the file system, even without changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FollowUp {
-    NotNeeded,
-    /// It frees the pages that the last checkpoints have replaced.
-    Useful,
-    /// It continues to release pages that are already unused.
-    Soon,
-}
-
-impl FollowUp {
-    /// Returns the age of an overlay at which the next checkpoint is due.
-    pub fn max_age(self, disk: DiskState, configured: Duration) -> Duration {
-        let is_urgent = disk == DiskState::Full || self == Self::Soon;
-        if is_urgent { RELEASING_MAX_AGE.min(configured) } else { configured }
-    }
 }
 
 impl Checkpointed {

@@ -58,7 +58,7 @@ use std::sync::Arc;
 use annulus_core::lane::GroupWrite;
 
 pub use self::checkpoint::Checkpointer;
-pub use self::checkpoint_stages::{Checkpointed, FollowUp, Frozen, Segment};
+pub use self::checkpoint_stages::{Checkpointed, Frozen, Segment};
 pub use self::directory::Directory;
 pub use self::disk::{Disk, DiskFile, Space};
 pub use self::error::{Error, Result};

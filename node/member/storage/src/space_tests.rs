@@ -20,7 +20,7 @@ fn rest(lane: &mut OpenedLane) {
         let checkpointed = lane.checkpointer.write(frozen, segment).unwrap();
         let follow_up = checkpointed.follow_up();
         lane.state.checkpointed(checkpointed);
-        if follow_up == FollowUp::NotNeeded {
+        if follow_up == annulus_core::flow::FollowUp::NotNeeded {
             return;
         }
     }

@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use annulus_core::flow::CheckpointSpace;
 use annulus_core::lane::DiskState;
 use annulus_core::state::State;
 
@@ -160,23 +161,21 @@ pub struct LaneSpace {
     planned: u64,
 }
 
-impl LaneSpace {
-    /// Counts the space that checkpoints of this state may take. Returns how full the disk is with it, and the free bytes.
-    pub fn plan(&mut self, state: &LaneState) -> (DiskState, u64) {
+impl CheckpointSpace for LaneSpace {
+    type State = LaneState;
+
+    fn plan(&mut self, state: &LaneState) -> (DiskState, u64) {
         let planned = state.checkpoint_bytes();
         replace_share(&self.volume.0.planned, self.planned, planned);
         self.planned = planned;
         (self.volume.state(), self.volume.0.unplanned().unwrap_or(u64::MAX))
     }
 
-    /// Returns the volume that this lane shares with the other lanes.
-    pub fn volume(&self) -> &Volume {
-        &self.volume
+    fn total_bytes(&self) -> Option<u64> {
+        self.volume.total_bytes()
     }
 
-    /// Returns the active overlay's size, for comparison with `limit`. The size is scaled up if its checkpoint could
-    /// take much of the free space, so checkpoints get smaller as the disk fills.
-    pub fn overlay_bytes(&self, state: &LaneState, limit: usize) -> usize {
+    fn overlay_bytes(&self, state: &LaneState, limit: usize) -> usize {
         let (bytes, shared) = (state.overlay_bytes(), &*self.volume.0);
         let Some(available) = shared.available() else { return bytes };
         let part = available / (CHECKPOINTS_DIVISOR * shared.lanes.load(Ordering::Relaxed).max(1));
@@ -184,12 +183,17 @@ impl LaneSpace {
         bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
     }
 
-    /// Returns whether the disk has space for a checkpoint of this state and for those that other lanes plan. If not,
-    /// no checkpoint may start, because redb can't stop halfway.
-    pub fn has_space(&mut self, state: &LaneState) -> bool {
+    fn has_space(&mut self, state: &LaneState) -> bool {
         // The state may have changed since the last plan.
         self.plan(state);
         self.has_planned_space()
+    }
+}
+
+impl LaneSpace {
+    /// Returns the volume that this lane shares with the other lanes.
+    pub fn volume(&self) -> &Volume {
+        &self.volume
     }
 
     fn has_planned_space(&self) -> bool {

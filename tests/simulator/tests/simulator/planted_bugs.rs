@@ -102,6 +102,11 @@ fn a_wal_dropped_before_the_checkpoint_is_durable_is_caught() {
 }
 
 #[test]
+fn an_append_that_waits_for_a_commit_is_caught() {
+    is_caught(Bug::AppendWaitsForCommit, Profile::Crashes);
+}
+
+#[test]
 fn overlays_merged_in_the_wrong_order_are_caught() {
     is_caught(Bug::OverlayMergedInWrongOrder, Profile::Checkpoints);
 }

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use annulus_api::check::Integrity;
+use annulus_core::flow::payload;
 use annulus_core::frame::{FrameWriter, Item, Ticket};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply};
@@ -29,9 +30,7 @@ use super::membership::Membership;
 use crate::admin_calls::call::Call;
 use crate::admin_calls::{bootstrap_check, identify, recovery_step};
 use crate::router::{BootstrapError, Identified, Leadership, NodeStatus, Router, timing};
-use crate::runtime::{
-    Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, Waiting, WaitsFor, payload,
-};
+use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, Waiting, WaitsFor};
 use crate::security::Security;
 
 /// A get that needs no round has read from the disk if it takes this time.

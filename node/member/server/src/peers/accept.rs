@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use annulus_access::MemberTlsStep;
 use annulus_core::codec::{self};
+use annulus_core::flow::payload::LARGE_BYTES;
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES, read_header, read_payload};
 use annulus_core::map::Map;
 use annulus_http::Stream;
@@ -17,7 +18,6 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::{KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
-use crate::runtime::payload::LARGE_BYTES;
 use crate::security::audit::Event;
 use crate::security::handshake::Transport;
 

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_core::flow::payload::LARGE_BYTES;
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES};
 use annulus_core::id::MemberId;
 use annulus_core::map::{Map, MemberState};
@@ -24,7 +25,6 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::{ADVERTISED_LEVEL, KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
-use crate::runtime::payload::LARGE_BYTES;
 use crate::runtime::{LinkState, QueuedFrame};
 use crate::security::handshake;
 use annulus_net::names;

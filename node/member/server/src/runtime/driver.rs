@@ -60,14 +60,8 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(rounds: Rounds, on_failure: OnFailure) -> Self {
-        Self {
-            inbox: Arc::clone(&rounds.inbox),
-            events: rounds.events.clone(),
-            rounds: Mutex::new(rounds),
-            takes_inputs: AtomicBool::new(true),
-            on_failure,
-        }
+    pub(super) fn new(rounds: Rounds, inbox: Arc<Inbox>, events: Receiver<LaneEvent>, on_failure: OnFailure) -> Self {
+        Self { inbox, events, rounds: Mutex::new(rounds), takes_inputs: AtomicBool::new(true), on_failure }
     }
 
     /// Main loop of the lane's own thread. Returns when the last handle is dropped.
@@ -87,15 +81,14 @@ impl Driver {
     fn own_thread_round(&self) -> Duration {
         let mut rounds = self.rounds.lock().expect("a panic in a round ends the process");
         self.run_round(&mut rounds, RoundThread::Own);
-        rounds.checkpoint_if_due();
-        let (spent, idle) = (rounds.spent.take(), rounds.idle_for());
+        let (spent, idle) = (rounds.take_spent(), rounds.idle_for());
         drop(rounds);
         drop(spent);
         idle
     }
 
     fn run_round(&self, rounds: &mut Rounds, thread: RoundThread) {
-        if let Err(failure) = rounds.round(thread) {
+        if let Err(failure) = rounds.round(&self.inbox, thread) {
             (self.on_failure)(&failure);
             std::process::abort();
         }

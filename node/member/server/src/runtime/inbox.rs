@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 
 use annulus_core::changes;
+use annulus_core::flow::{Queued, payload};
 use annulus_core::lane::Operation;
 use annulus_core::message::{Body, PeerMessage};
 use annulus_core::partition::keyspace;
@@ -16,8 +17,6 @@ use annulus_core::partition::txn::{Action, Command, Part};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::messages::LaneInput;
-use super::queued::Queued;
-use crate::budgets::LaneBudgets;
 
 /// Maximum number of queued inputs.
 const CAPACITY: usize = 8192;
@@ -41,7 +40,7 @@ pub(super) struct Inbox {
     receiver: Receiver<LaneInput>,
     /// Total weight of the queued inputs, including those that are being added.
     weight: AtomicUsize,
-    /// Bytes of the inputs. They count until the intake has passed them on.
+    /// Bytes of the inputs. They count until the flow control has passed them on.
     queued: Arc<Queued>,
     /// The lane's own thread.
     thread: OnceLock<Thread>,
@@ -53,14 +52,9 @@ pub(super) struct Inbox {
 pub struct InboxFull;
 
 impl Inbox {
-    pub(super) fn new(budgets: &LaneBudgets) -> Self {
+    pub(super) fn new(queued: Arc<Queued>) -> Self {
         let (sender, receiver) = bounded(CAPACITY);
-        let queued = Arc::new(Queued::new(budgets));
         Self { sender, receiver, weight: AtomicUsize::new(0), queued, thread: OnceLock::new() }
-    }
-
-    pub(super) fn queued(&self) -> Arc<Queued> {
-        Arc::clone(&self.queued)
     }
 
     /// Makes the calling thread the one that [`Self::wake`] wakes.
@@ -85,14 +79,24 @@ impl Inbox {
 
     /// Queues an input, and returns whether that input is light.
     pub(super) fn put(&self, mut input: LaneInput) -> Result<bool, InboxFull> {
-        if !self.queued.add(&mut input) {
-            return Err(InboxFull);
+        match &mut input {
+            LaneInput::Request { operation, .. } if !self.queued.add_request(operation) => return Err(InboxFull),
+            LaneInput::Peer { messages, .. } => messages.retain(|message| self.queued.add_message(message)),
+            _ => {}
         }
         let weight = weight(&input);
         // Add the weight first, so that a thread that sees the input also sees its weight.
         self.weight.fetch_add(weight, Ordering::Relaxed);
         if let Err(rejected) = self.sender.try_send(input) {
-            self.queued.remove(&rejected.into_inner());
+            match rejected.into_inner() {
+                LaneInput::Request { operation, .. } => {
+                    self.queued.remove_writes(payload::of_write(&operation).unwrap_or(0));
+                }
+                LaneInput::Peer { messages, .. } => {
+                    self.queued.remove_appends(messages.iter().filter_map(payload::of_append).sum());
+                }
+                _ => {}
+            }
             self.weight.fetch_sub(weight, Ordering::Relaxed);
             return Err(InboxFull);
         }
@@ -220,7 +224,7 @@ mod tests {
 
     /// Returns an inbox with the smallest budgets.
     fn inbox() -> Inbox {
-        Inbox::new(&crate::budgets::Budgets::of_process().of_lane(usize::MAX))
+        Inbox::new(Arc::new(Queued::new(&crate::budgets::Budgets::of_process().of_lane(usize::MAX).flow)))
     }
 
     fn request(operation: Operation) -> LaneInput {

@@ -1,32 +1,35 @@
 //! The dependencies of a lane, and the start of its threads.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use annulus_core::lane::{DiskState, Inspection, Lane};
+use annulus_core::flow::{FlowControl, Limits, ROUNDS_IN_FLIGHT};
+use annulus_core::lane::{Inspection, Lane};
 use annulus_core::map::{MAX_PARTITIONS, Map};
-use annulus_core::phases::Stopwatch;
 use annulus_core::recovery::Phase;
 use annulus_core::replica::{self, Settings};
-use annulus_storage::{FollowUp, IdentityFile, LaneSpace, OpenedLane};
+use annulus_storage::{IdentityFile, LaneSpace, OpenedLane};
 use crossbeam_channel::{Sender, bounded};
-use slab::Slab;
 use tokio::sync::mpsc;
 
 use super::checkpoint::CheckpointThread;
 use super::clock::Clock;
+use super::disk_queues::DiskQueues;
 use super::driver::{Driver, Events, LaneHandle, OnFailure};
 use super::inbox::Inbox;
 use super::inspector::InspectionThread;
-use super::intake::Intake;
 use super::links::Links;
-use super::messages::{Found, ROUNDS_IN_FLIGHT};
+use super::messages::Found;
+use super::outbox::Outbox;
+use super::pending::PendingRequests;
 use super::replies::ReplyQueue;
 use super::rounds::Rounds;
 use super::shared::Shared;
+use super::shared_lane::SharedLane;
 use super::space;
+use super::timer::Timer;
 use super::wal::WalThread;
 use crate::budgets::LaneBudgets;
 
@@ -70,28 +73,25 @@ pub struct LaneSetup {
 }
 
 /// Starts the thread that runs the lane's inspections, and returns its queue.
-fn start_inspections(setup: &LaneSetup, inbox: &Arc<Inbox>) -> Sender<Inspection> {
+fn start_inspections(lane: u32, shared: &Arc<Shared>, inbox: &Arc<Inbox>, bytes_per_second: u64) -> Sender<Inspection> {
     let (queue, inspections) = bounded(MAX_PARTITIONS as usize + 1);
-    let (lane, inbox, shared) = (setup.lane as usize, Arc::downgrade(inbox), Arc::clone(&setup.shared));
-    let thread = InspectionThread { lane, inspections, inbox, shared, bytes_per_second: setup.check_bytes_per_second };
+    let (lane, inbox, shared) = (lane as usize, Arc::downgrade(inbox), Arc::clone(shared));
+    let thread = InspectionThread { lane, inspections, inbox, shared, bytes_per_second };
     start(format!("check-{lane}"), move || thread.run());
     queue
 }
 
 /// Recovers the lane and starts its threads.
 pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, replica::Error> {
-    let inbox = Arc::new(Inbox::new(&setup.budgets));
     // The capacity covers all events in flight. So the WAL thread never blocks on the lane, and the lane may block on
     // it.
     let (event_sender, events) = bounded(ROUNDS_IN_FLIGHT * 2 + 8);
     let (wal, commands) = bounded(ROUNDS_IN_FLIGHT + 8);
     let (checkpoints, frozen) = bounded(1);
-    let (now, inspections) = (setup.clock.now(), start_inspections(&setup, &inbox));
+    let now = setup.clock.now();
     let OpenedLane { state, wal: files, checkpointer, replay, .. } = setup.opened;
     let mut lane = Lane::recover(setup.settings.clone(), state, replay, now)?;
     lane.limit_moves(setup.move_bytes_per_second);
-    lane.limit_snapshot_chunks(setup.budgets.snapshot_chunks);
-    lane.limit_overlay(setup.overlay_max_bytes);
     lane.limit_history(setup.history_bytes);
     lane.schedule_checks(now, setup.check_interval);
     lane.set_wall_clock(Clock::wall_ms());
@@ -103,46 +103,21 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     }
     let space = checkpointer.space();
     watch_space(setup.lane, &space);
-    let rounds = Rounds {
-        number: setup.lane,
+    let limits = Limits { overlay_bytes: setup.overlay_max_bytes, overlay_age: setup.overlay_max_age };
+    let flow = FlowControl::new(&mut lane, space, setup.budgets.flow, limits, now);
+    let inbox = Arc::new(Inbox::new(Arc::clone(flow.queued())));
+    let inspections = start_inspections(setup.lane, &setup.shared, &inbox, setup.check_bytes_per_second);
+    let (shared, map_lane) = (setup.shared, setup.map_lane.as_ref().map(LaneHandle::inbox));
+    let rounds = Rounds::new(
         lane,
-        inbox: Arc::clone(&inbox),
-        intake: Intake::new(setup.budgets, setup.overlay_max_bytes, inbox.queued()),
-        events,
-        wal: wal.clone(),
-        inspections,
-        waiting: Slab::new(),
-        stopwatch: Stopwatch::default(),
-        timed_from: setup.slow_request_threshold / 10,
-        cancellable: HashMap::new(),
-        written: 0,
-        sync_waiters: VecDeque::new(),
-        next_tick: now + setup.settings.tick(),
-        tick: setup.settings.tick(),
-        overlay_since: now,
-        checkpointing: false,
-        checkpoint_due: false,
-        behind: false,
-        follow_up: FollowUp::NotNeeded,
-        space,
-        disk: DiskState::default(),
-        wal_waits: false,
-        checkpoint_waits: false,
-        pacing_bypass: checkpointer.pacing_bypass(),
-        overlay_max_bytes: setup.overlay_max_bytes,
-        overlay_max_age: setup.overlay_max_age,
-        shared: setup.shared,
-        clock: setup.clock,
-        links: setup.links,
-        replies: setup.replies,
-        maps: setup.maps,
-        abandoned: setup.abandoned,
-        map_lane: setup.map_lane.as_ref().map(LaneHandle::inbox),
-        frames: BTreeMap::new(),
-        spent: None,
-        own_thread_wakes_at: now,
-    };
-    let driver = Arc::new(Driver::new(rounds, on_failure));
+        flow,
+        PendingRequests::new(setup.slow_request_threshold),
+        DiskQueues::new(events.clone(), wal.clone(), inspections),
+        Outbox::new(Arc::clone(&shared), setup.links.clone(), setup.replies, setup.maps, setup.abandoned, map_lane),
+        SharedLane::new(setup.lane, shared, setup.links, checkpointer.pacing_bypass()),
+        Timer::new(setup.clock, setup.settings.tick(), now),
+    );
+    let driver = Arc::new(Driver::new(rounds, inbox, events, on_failure));
     let events = Events { queue: event_sender, driver: Arc::downgrade(&driver) };
     let (number, identity, events_of_wal, postponed) = (setup.lane, setup.identity, events.clone(), VecDeque::new());
     let wal_thread =

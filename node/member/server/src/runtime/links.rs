@@ -7,14 +7,13 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use annulus_core::flow::payload::{self, LARGE_BYTES};
 use annulus_core::frame::{FrameWriter, Item};
 use annulus_core::id::MemberId;
 use annulus_core::lane::{Refusal, Reply};
 use annulus_core::map::level::MemberLevels;
 use bytes::Bytes;
 use tokio::sync::mpsc;
-
-use super::payload::{self, LARGE_BYTES};
 
 /// Maximum number of queued frames per link.
 const QUEUE_FRAMES: usize = 1024;

@@ -15,9 +15,6 @@ use annulus_core::time::Instant;
 use annulus_storage::{Checkpointed, Error as StorageError, Frozen};
 use tokio::sync::oneshot;
 
-/// A lane stops taking inputs when this many rounds are not durable yet. Ticks may still write a little.
-pub(super) const ROUNDS_IN_FLIGHT: usize = 64;
-
 /// A message to a lane.
 #[derive(Debug)]
 pub enum LaneInput {

@@ -1,4 +1,5 @@
-//! Threads, channels and clocks around the core. This module makes no decisions. It executes the output of lanes.
+//! Threads, channels and clocks around the core. This module chooses the thread and the size of a round, and executes its output.
+//! [`annulus_core::flow`] decides on admission, backpressure and checkpoints.
 //!
 //! ```text
 //!  I/O threads (HTTP, peer links) ──LaneInput──▶ Rounds ──Writes, Frozen──▶ WAL thread ──Frozen──▶ checkpoint thread
@@ -14,28 +15,29 @@
 //!
 //! - No queue is unbounded. Requests beyond a limit get 429. Replies and messages between members beyond a limit are
 //!   dropped, and their receivers time out.
-//! - Queues of data are bounded in bytes too: see `intake`, `queued` and `links`.
+//! - Queues of data are bounded in bytes too: see [`annulus_core::flow`] and `links`.
 //! - Events that a lane waits for (syncs, checkpoints) are never dropped. They have their own channel, with capacity
 //!   for all that can be in flight.
 
-mod admission;
 mod checkpoint;
 mod clock;
+mod disk_queues;
 mod driver;
 mod health;
 mod inbox;
 mod inspector;
-mod intake;
 mod io_lanes;
 mod lane;
 mod links;
 mod messages;
-pub mod payload;
-mod queued;
+mod outbox;
+mod pending;
 mod replies;
 mod rounds;
 mod shared;
+mod shared_lane;
 mod space;
+mod timer;
 mod wal;
 
 pub use clock::Clock;

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 
+use super::super::timer::Timer;
 use super::super::{Clock, IoLanes, LaneSetup, Links, ReplyQueue, ReplyTo, Shared, Waiters, WaitsFor, spawn};
 use super::*;
 use crate::budgets::Budgets;
@@ -106,7 +107,7 @@ impl Store {
         }
         let mut rounds = self.lane.driver.rounds.lock().unwrap();
         let hour = Duration::from_secs(3600);
-        (rounds.tick, rounds.next_tick) = (hour, self.clock.now() + hour);
+        rounds.set_timer(Timer::new(self.clock, hour, self.clock.now()));
     }
 }
 

@@ -1,9 +1,10 @@
 //! The sizes with which requests and messages count in memory budgets.
 
-use annulus_core::id::GroupId;
-use annulus_core::lane::{Operation, Writes};
-use annulus_core::message::{Body, PeerMessage};
+use annulus_types::id::GroupId;
 use bytes::Bytes;
+
+use crate::lane::{Operation, Writes};
+use crate::message::{Body, PeerMessage};
 
 /// From this size, a payload is large. Queues keep some room that only smaller ones may use.
 pub const LARGE_BYTES: usize = 64 * 1024;
@@ -25,7 +26,7 @@ pub fn of_write(operation: &Operation) -> Option<usize> {
 
 /// Returns the size of a message that extends the log or the snapshot of a partition. An append without entries counts too, because it
 /// must not overtake earlier appends.
-pub(super) fn of_append(message: &PeerMessage) -> Option<usize> {
+pub fn of_append(message: &PeerMessage) -> Option<usize> {
     let bytes = match &message.body {
         _ if message.group == GroupId::MAP => return None,
         Body::Raft { message: raft, .. } if message.is_append() => {

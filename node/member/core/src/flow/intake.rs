@@ -1,7 +1,7 @@
 //! Delays the inputs that add data, until the lane has memory for them.
 //!
 //! ```text
-//!  inbox ─┬─ writes of clients ──▶ wait while much is not applied ─┬─▶ core
+//!  inbox ─┬─ writes of clients ──▶ wait while much is not applied ─┬─▶ lane
 //!         │                           └─ after MAX_WAIT: 429       │
 //!         ├─ appends of leaders ─▶ wait while much is not durable ─┤
 //!         └─ reads, heartbeats, acknowledgements ──────────────────┘
@@ -25,40 +25,50 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_core::id::{GroupId, MemberId};
-use annulus_core::lane::{Lane, Writes};
-use annulus_core::message::PeerMessage;
-use annulus_core::time::Instant;
-use annulus_storage::LaneState;
+use annulus_types::id::{GroupId, MemberId};
 
-use super::messages::{LaneInput, ReplyTo};
-use super::payload::{self, fits};
-use super::queued::Queued;
-use crate::budgets::LaneBudgets;
+use crate::bugs::{Bug, planted, tunable};
+use crate::flow::budgets::Budgets;
+use crate::flow::checkpoints::DiskLoad;
+use crate::flow::payload::{self, fits};
+use crate::flow::queued::Queued;
+use crate::lane::{Lane, Operation, Refusal};
+use crate::message::PeerMessage;
+use crate::state::State;
+use crate::time::Instant;
 
 /// A write is rejected after it has waited for this time, or for half of its timeout.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The logs are measured after this many written bytes. Measuring them in each round would slow down small rounds.
 const MEASURE_EVERY_BYTES: usize = 256 * 1024;
 
-/// The state of a lane's disk at the start of a round.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct DiskLoad {
-    /// Size of the active overlay while a checkpoint runs.
-    pub(super) overlay_bytes: Option<usize>,
-    /// Whether the lane accepts writes again only after that checkpoint.
-    pub(super) pauses_writes: bool,
-    /// A full disk rejects writes, so they don't wait.
-    pub(super) is_full: bool,
+/// A request that has not reached its lane yet.
+#[derive(Debug)]
+pub struct Incoming<R> {
+    pub group: GroupId,
+    pub operation: Operation,
+    pub deadline: Instant,
+    pub reply_to: R,
+}
+
+/// The decision on an input that does not wait.
+#[derive(Debug)]
+pub enum Admission<R> {
+    /// The caller passes the request to the lane.
+    Request(Incoming<R>),
+    /// The caller passes the message to the lane.
+    Message { from: MemberId, message: PeerMessage },
+    /// The caller sends this reply.
+    Rejected(R, Refusal),
 }
 
 /// The inputs of a lane that wait for memory, and the use of that memory.
-pub(super) struct Intake {
-    budgets: LaneBudgets,
+pub(super) struct Intake<R> {
+    budgets: Budgets,
     overlay_max_bytes: usize,
-    pub(super) queued: Arc<Queued>,
-    writes: VecDeque<WaitingWrite>,
-    appends: VecDeque<(MemberId, PeerMessage, usize)>,
+    queued: Arc<Queued>,
+    writes: VecDeque<WaitingWrite<R>>,
+    appends: VecDeque<WaitingAppend>,
     /// Upper bound on the unapplied entries of the groups led here.
     proposed_bytes: usize,
     /// Upper bound on the unapplied entries of all groups.
@@ -70,22 +80,24 @@ pub(super) struct Intake {
     /// Their total size, and that of the appends of the current round.
     undurable_bytes: usize,
     round_append_bytes: usize,
-    /// Written since the last checkpoint began.
-    segment_bytes: usize,
     /// Written since the logs were measured.
     unmeasured_bytes: usize,
 }
 
-struct WaitingWrite {
-    input: LaneInput,
-    group: GroupId,
-    reply_to: ReplyTo,
+struct WaitingWrite<R> {
+    request: Incoming<R>,
     bytes: usize,
     until: Instant,
 }
 
-impl Intake {
-    pub(super) fn new(budgets: LaneBudgets, overlay_max_bytes: usize, queued: Arc<Queued>) -> Self {
+struct WaitingAppend {
+    from: MemberId,
+    message: PeerMessage,
+    bytes: usize,
+}
+
+impl<R: Copy> Intake<R> {
+    pub(super) fn new(budgets: Budgets, overlay_max_bytes: usize, queued: Arc<Queued>) -> Self {
         Self {
             budgets,
             overlay_max_bytes,
@@ -98,7 +110,6 @@ impl Intake {
             undurable: VecDeque::new(),
             undurable_bytes: 0,
             round_append_bytes: 0,
-            segment_bytes: 0,
             // The first round measures the recovered logs.
             unmeasured_bytes: MEASURE_EVERY_BYTES,
         }
@@ -109,85 +120,92 @@ impl Intake {
         !self.writes.is_empty() || !self.appends.is_empty()
     }
 
-    /// Returns the part of an input that the lane can process now, and keeps the rest.
-    pub(super) fn admit(
+    /// Returns the size of the inputs that wait.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.writes.iter().map(|write| write.bytes).chain(self.appends.iter().map(|append| append.bytes)).sum()
+    }
+
+    pub(super) fn undurable_rounds(&self) -> usize {
+        self.undurable.len()
+    }
+
+    /// Returns the request if the lane can process it now. Otherwise keeps it.
+    pub(super) fn admit_request(
         &mut self,
         now: Instant,
-        mut input: LaneInput,
-        lane: &Lane<LaneState>,
+        lane: &Lane<impl State>,
+        request: Incoming<R>,
         disk: DiskLoad,
-    ) -> Option<LaneInput> {
-        match input {
-            LaneInput::Request { group, ref operation, deadline, reply_to } => {
-                let Some(bytes) = payload::of_write(operation) else { return Some(input) };
-                if !self.has_room_for_write(group, bytes, self.writes.is_empty(), lane, disk) {
-                    let until = now + MAX_WAIT.min(deadline.since(now) / 2);
-                    self.writes.push_back(WaitingWrite { input, group, reply_to, bytes, until });
-                    return None;
-                }
-                self.count_write(bytes);
+    ) -> Option<Admission<R>> {
+        if let Some(bytes) = payload::of_write(&request.operation) {
+            if !self.has_room_for_write(request.group, bytes, self.writes.is_empty(), lane, disk) {
+                let until = now + MAX_WAIT.min(request.deadline.since(now) / 2);
+                self.writes.push_back(WaitingWrite { request, bytes, until });
+                return None;
             }
-            LaneInput::Peer { from, ref mut messages } => {
-                let mut waiting = !self.appends.is_empty();
-                let delayed: Vec<PeerMessage> = messages
-                    .extract_if(.., |message| {
-                        let Some(bytes) = payload::of_append(message) else { return false };
-                        waiting = waiting || !self.has_room_for_append(bytes, disk);
-                        if !waiting {
-                            self.count_append(bytes);
-                        }
-                        waiting
-                    })
-                    .collect();
-                for message in delayed {
-                    let bytes = payload::of_append(&message).expect("only appends are delayed");
-                    self.appends.push_back((from, message, bytes));
-                }
-            }
-            _ => {}
+            self.count_write(bytes);
         }
-        Some(input)
+        Some(Admission::Request(request))
+    }
+
+    /// Returns the message if the lane can process it now. Otherwise keeps it.
+    pub(super) fn admit_message(
+        &mut self,
+        from: MemberId,
+        message: PeerMessage,
+        disk: DiskLoad,
+    ) -> Option<Admission<R>> {
+        if let Some(bytes) = payload::of_append(&message) {
+            if !self.appends.is_empty() || !self.has_room_for_append(bytes, disk) {
+                self.appends.push_back(WaitingAppend { from, message, bytes });
+                return None;
+            }
+            self.count_append(bytes);
+        }
+        Some(Admission::Message { from, message })
     }
 
     /// Removes the next waiting input that has room now.
-    pub(super) fn release(&mut self, lane: &Lane<LaneState>, disk: DiskLoad) -> Option<LaneInput> {
+    pub(super) fn release(&mut self, lane: &Lane<impl State>, disk: DiskLoad) -> Option<Admission<R>> {
         if self.has_room_for_first_write(lane, disk) {
             let write = self.writes.pop_front()?;
             self.count_write(write.bytes);
-            return Some(write.input);
+            return Some(Admission::Request(write.request));
         }
         if self.has_room_for_first_append(disk) {
-            let (from, message, bytes) = self.appends.pop_front()?;
+            let WaitingAppend { from, message, bytes } = self.appends.pop_front()?;
             self.count_append(bytes);
-            return Some(LaneInput::Peer { from, messages: vec![message] });
+            return Some(Admission::Message { from, message });
         }
         None
     }
 
     /// Whether [`Self::release`] would return an input.
-    pub(super) fn can_release(&self, lane: &Lane<LaneState>, disk: DiskLoad) -> bool {
+    pub(super) fn can_release(&self, lane: &Lane<impl State>, disk: DiskLoad) -> bool {
         self.has_room_for_first_write(lane, disk) || self.has_room_for_first_append(disk)
     }
 
-    /// Removes the writes that have waited too long. The caller rejects them.
-    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<ReplyTo> {
+    /// Removes the writes that have waited too long, and returns their rejections.
+    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<Admission<R>> {
         let mut expired = Vec::new();
         self.writes.retain(|write| {
             if write.until <= now {
-                self.queued.writes.remove(write.bytes);
-                expired.push(write.reply_to);
+                self.queued.remove_writes(write.bytes);
+                expired.push(Admission::Rejected(write.request.reply_to, Refusal::Busy));
             }
             write.until > now
         });
         expired
     }
 
-    fn has_room_for_first_write(&self, lane: &Lane<LaneState>, disk: DiskLoad) -> bool {
-        self.writes.front().is_some_and(|write| self.has_room_for_write(write.group, write.bytes, true, lane, disk))
+    fn has_room_for_first_write(&self, lane: &Lane<impl State>, disk: DiskLoad) -> bool {
+        self.writes
+            .front()
+            .is_some_and(|write| self.has_room_for_write(write.request.group, write.bytes, true, lane, disk))
     }
 
     fn has_room_for_first_append(&self, disk: DiskLoad) -> bool {
-        self.appends.front().is_some_and(|(_, _, bytes)| self.has_room_for_append(*bytes, disk))
+        self.appends.front().is_some_and(|append| self.has_room_for_append(append.bytes, disk))
     }
 
     /// A write that is not the first one may use only the share of its group. Otherwise small writes could delay a large one forever.
@@ -196,7 +214,7 @@ impl Intake {
         group: GroupId,
         bytes: usize,
         is_first: bool,
-        lane: &Lane<LaneState>,
+        lane: &Lane<impl State>,
         disk: DiskLoad,
     ) -> bool {
         // The lane rejects these writes itself, and names the reason.
@@ -204,12 +222,15 @@ impl Intake {
         if disk.pauses_writes || self.waits_for_checkpoint(disk) {
             return false;
         }
-        let LaneBudgets { proposed, unapplied, .. } = self.budgets;
+        let Budgets { proposed, unapplied, .. } = self.budgets;
         is_first && fits(self.proposed_bytes, bytes, proposed) && fits(self.unapplied_bytes, bytes, unapplied)
             || replica.unapplied_bytes() + bytes <= self.group_share_bytes
     }
 
     fn has_room_for_append(&self, bytes: usize, disk: DiskLoad) -> bool {
+        if planted(Bug::AppendWaitsForCommit) && !fits(self.unapplied_bytes, bytes, self.budgets.unapplied) {
+            return false;
+        }
         fits(self.undurable_bytes, bytes, self.budgets.undurable) && !self.waits_for_checkpoint(disk)
     }
 
@@ -217,39 +238,37 @@ impl Intake {
     fn waits_for_checkpoint(&self, disk: DiskLoad) -> bool {
         let most = 2 * self.overlay_max_bytes;
         disk.overlay_bytes.is_some_and(|bytes| {
-            bytes >= most
-                || bytes + self.unapplied_bytes >= most.max(self.budgets.unapplied)
-                || self.segment_bytes >= 2 * self.segment_max_bytes()
+            bytes >= most || bytes + self.unapplied_bytes >= most.max(self.budgets.unapplied) || disk.is_segment_full
         })
     }
 
     fn count_write(&mut self, bytes: usize) {
-        self.queued.writes.remove(bytes);
+        self.queued.remove_writes(bytes);
         self.proposed_bytes += bytes;
         self.unapplied_bytes += bytes;
     }
 
     fn count_append(&mut self, bytes: usize) {
-        self.queued.appends.remove(bytes);
+        self.queued.remove_appends(bytes);
         self.unapplied_bytes += bytes;
         self.undurable_bytes += bytes;
         self.round_append_bytes += bytes;
     }
 
-    /// Counts the writes of a round. If enough has changed, also measures and compacts the logs.
-    pub(super) fn end_round(&mut self, lane: &mut Lane<LaneState>, writes: Option<&Writes>) {
+    /// Counts the bytes that a round adds to the WAL.
+    pub(super) fn count_round(&mut self, round: u64, bytes: usize) {
+        self.undurable.push_back((round, bytes));
+        self.undurable_bytes += bytes;
+        self.unmeasured_bytes += bytes;
+    }
+
+    /// Measures and compacts the logs, if enough has changed.
+    pub(super) fn end_round(&mut self, lane: &mut Lane<impl State>) {
         self.undurable_bytes -= std::mem::take(&mut self.round_append_bytes);
-        if let Some(writes) = writes {
-            let bytes = payload::of_round(writes);
-            self.undurable.push_back((writes.round(), bytes));
-            self.undurable_bytes += bytes;
-            self.segment_bytes += bytes;
-            self.unmeasured_bytes += bytes;
-        }
-        if self.unmeasured_bytes < MEASURE_EVERY_BYTES && !self.has_waiting() {
+        if self.unmeasured_bytes < tunable(MEASURE_EVERY_BYTES, 1024) && !self.has_waiting() {
             return;
         }
-        lane.limit_logs(self.budgets.log.needed_bytes / 4);
+        lane.limit_logs(self.budgets.log_slack);
         (self.proposed_bytes, self.unapplied_bytes, self.unmeasured_bytes) = (0, 0, 0);
         for replica in lane.replicas() {
             let bytes = replica.unapplied_bytes();
@@ -266,22 +285,11 @@ impl Intake {
         }
     }
 
-    /// Records that a checkpoint has begun, and with it a WAL segment.
-    pub(super) fn begin_segment(&mut self) {
-        self.segment_bytes = 0;
-    }
-
-    /// Returns the size of the overlay, or more if the WAL segment is closer to its limit. Writes that replace the same keys don't grow
-    /// the overlay, but a restart reads all of them into memory.
-    pub(super) fn checkpoint_load(&self, overlay_bytes: usize) -> usize {
-        if overlay_bytes == 0 {
-            return 0;
-        }
-        let scaled = self.segment_bytes as u128 * self.overlay_max_bytes as u128 / self.segment_max_bytes() as u128;
-        overlay_bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
-    }
-
-    fn segment_max_bytes(&self) -> usize {
-        self.budgets.segment.max(self.overlay_max_bytes + self.overlay_max_bytes / 2)
+    pub(super) fn check(&self, disk: DiskLoad) {
+        let round_bytes: usize = self.undurable.iter().map(|(_, bytes)| bytes).sum();
+        assert_eq!(self.undurable_bytes, round_bytes, "only the rounds in flight are not durable");
+        let is_blocked = !self.appends.is_empty() && !self.has_room_for_first_append(disk);
+        let is_disk_busy = !self.undurable.is_empty() || disk.overlay_bytes.is_some();
+        assert!(!is_blocked || is_disk_busy, "an append waits only for a sync or a checkpoint");
     }
 }

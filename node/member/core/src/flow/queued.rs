@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use annulus_core::lane::{Refusal, Reply};
-use annulus_core::partition::keyspace::{self, Failure};
 use bytes::Bytes;
 
-use super::messages::LaneInput;
-use super::payload::{self, LARGE_BYTES};
-use crate::budgets::LaneBudgets;
+use crate::flow::budgets::Budgets;
+use crate::flow::payload::{self, LARGE_BYTES};
+use crate::lane::{Operation, Refusal, Reply};
+use crate::message::PeerMessage;
+use crate::partition::keyspace::{self, Failure};
 
 // The router repeats a request whose response is rejected, and it must never repeat a write.
 const _: () = assert!(keyspace::WRITE_RESPONSE_BYTES < LARGE_BYTES);
 
 /// The waiting inputs of a lane. Writes and appends have separate limits, so that neither kind can exclude the other.
 #[derive(Debug)]
-pub(super) struct Queued {
-    pub(super) writes: Counter,
-    pub(super) appends: Counter,
+pub struct Queued {
+    writes: Counter,
+    appends: Counter,
     values: Arc<Counter>,
 }
 
@@ -30,13 +30,14 @@ struct CountedValue {
 
 /// A number of bytes with a limit.
 #[derive(Debug)]
-pub(super) struct Counter {
+struct Counter {
     used: AtomicUsize,
     limit: usize,
 }
 
 impl Queued {
-    pub(super) fn new(budgets: &LaneBudgets) -> Self {
+    /// Creates counters that start at 0.
+    pub fn new(budgets: &Budgets) -> Self {
         let counter = |limit| Counter { used: AtomicUsize::new(0), limit };
         let values = Arc::new(counter(budgets.read_values));
         Self { writes: counter(budgets.queued_writes), appends: counter(budgets.queued_appends), values }
@@ -76,29 +77,29 @@ impl Queued {
         });
     }
 
-    /// Counts an input, and returns `false` for a write without room. Removes appends without room, which their leaders send again.
-    pub(super) fn add(&self, input: &mut LaneInput) -> bool {
-        match input {
-            LaneInput::Request { operation, .. } => {
-                return payload::of_write(operation).is_none_or(|bytes| self.writes.add(bytes));
-            }
-            LaneInput::Peer { messages, .. } => {
-                messages.retain(|message| payload::of_append(message).is_none_or(|bytes| self.appends.add(bytes)));
-            }
-            _ => {}
-        }
-        true
+    /// Counts a request. Returns `false` for a write without room, which the caller rejects.
+    pub fn add_request(&self, operation: &Operation) -> bool {
+        payload::of_write(operation).is_none_or(|bytes| self.writes.add(bytes))
     }
 
-    /// Stops counting an input that was not queued.
-    pub(super) fn remove(&self, input: &LaneInput) {
-        match input {
-            LaneInput::Request { operation, .. } => self.writes.remove(payload::of_write(operation).unwrap_or(0)),
-            LaneInput::Peer { messages, .. } => {
-                self.appends.remove(messages.iter().filter_map(payload::of_append).sum());
-            }
-            _ => {}
-        }
+    /// Counts a message. Returns `false` for an append without room. The caller drops it, and its leader sends it again.
+    pub fn add_message(&self, message: &PeerMessage) -> bool {
+        payload::of_append(message).is_none_or(|bytes| self.appends.add(bytes))
+    }
+
+    /// Stops counting writes of this [size](payload::of_write).
+    pub fn remove_writes(&self, bytes: usize) {
+        self.writes.remove(bytes);
+    }
+
+    /// Stops counting appends of this [size](payload::of_append).
+    pub fn remove_appends(&self, bytes: usize) {
+        self.appends.remove(bytes);
+    }
+
+    /// Returns the size of all counted writes and appends.
+    pub(super) fn input_bytes(&self) -> usize {
+        self.writes.used.load(Ordering::Relaxed) + self.appends.used.load(Ordering::Relaxed)
     }
 }
 
@@ -125,7 +126,7 @@ impl Counter {
         fits
     }
 
-    pub(super) fn remove(&self, bytes: usize) {
+    fn remove(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
@@ -138,9 +139,9 @@ mod tests {
 
     #[test]
     fn reads_are_rejected_until_earlier_values_are_dropped() {
-        let queued = Queued::new(&crate::budgets::Budgets::of_process().of_lane(usize::MAX));
+        let queued = Queued::new(&Budgets::new(MIB, MIB, crate::lane::LogBudget::default()));
         let read = || {
-            let item = annulus_core::partition::Item { version: 1, value: vec![0; 5 * MIB].into(), ttl_ms: None };
+            let item = crate::partition::Item { version: 1, value: vec![0; 5 * MIB].into(), ttl_ms: None };
             let mut reply = Reply::Get(Some(item));
             queued.add_reply(&mut reply);
             reply

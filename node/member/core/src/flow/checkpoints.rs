@@ -1,0 +1,233 @@
+//! Decides when a checkpoint begins, and applies backpressure while the next overlay fills.
+//!
+//! ```text
+//!  Idle ── due: the overlay is large or old ──┬────────────────────────────────▶ Running ── end ──▶ Idle
+//!                                             └─▶ WaitsForSpace ── due again ──────┘
+//! ```
+//!
+//! # Invariants
+//!
+//! - At most one checkpoint runs.
+//! - A full overlay has a checkpoint that is due, runs, or waits for space. So inputs never wait for a checkpoint that does not come.
+
+use std::time::Duration;
+
+use crate::lane::{DiskState, Lane, Pressure};
+use crate::state::State;
+use crate::time::Instant;
+
+/// Maximum age of an overlay on a full disk, or while many pages are unused. A checkpoint frees the space of deleted keys.
+const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
+
+/// The size and the age of an overlay at which a checkpoint is due.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    pub overlay_bytes: usize,
+    pub overlay_age: Duration,
+}
+
+/// Whether another checkpoint would return space to the file system, even without changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FollowUp {
+    NotNeeded,
+    /// It frees the pages that the last checkpoints have replaced.
+    Useful,
+    /// It continues to release pages that are already unused.
+    Soon,
+}
+
+/// The disk space for the checkpoints of one lane. Other lanes share the disk.
+pub trait CheckpointSpace {
+    /// The state that the checkpoints write.
+    type State: State;
+
+    /// Counts the space that checkpoints of this state may take. Returns how full the disk is with it, and the free bytes.
+    fn plan(&mut self, state: &Self::State) -> (DiskState, u64);
+    /// Returns the size of the member's files plus the free space, or `None` if it is unknown.
+    fn total_bytes(&self) -> Option<u64>;
+    /// Returns the active overlay's size, for comparison with `limit`. The size is scaled up if its checkpoint could
+    /// take much of the free space, so checkpoints get smaller as the disk fills.
+    fn overlay_bytes(&self, state: &Self::State, limit: usize) -> usize;
+    /// Returns whether the disk has space for a checkpoint of this state and for those that other lanes plan. If not,
+    /// no checkpoint may start, because redb can't stop halfway.
+    fn has_space(&mut self, state: &Self::State) -> bool;
+}
+
+/// The state of a lane's disk, by which inputs are admitted.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DiskLoad {
+    /// Size of the active overlay while a checkpoint runs.
+    pub(super) overlay_bytes: Option<usize>,
+    /// Whether the lane accepts writes again only after that checkpoint.
+    pub(super) pauses_writes: bool,
+    /// Whether the WAL segment has reached twice its limit.
+    pub(super) is_segment_full: bool,
+    /// A full disk rejects writes, so they don't wait.
+    pub(super) is_full: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Idle,
+    WaitsForSpace,
+    Running,
+}
+
+/// The schedule of a lane's checkpoints, and the state of its disk.
+pub(super) struct Checkpoints<D> {
+    space: D,
+    limits: Limits,
+    segment_max_bytes: usize,
+    stage: Stage,
+    /// As of the last round.
+    is_due: bool,
+    /// The overlay became three quarters full during the last checkpoint, so the next checkpoint starts immediately.
+    is_behind: bool,
+    follow_up: FollowUp,
+    /// Time since which the active overlay is not empty.
+    overlay_since: Instant,
+    /// Written since the last checkpoint began.
+    segment_bytes: usize,
+    /// As of the last round.
+    disk: DiskState,
+    is_wal_full: bool,
+}
+
+impl<D: CheckpointSpace> Checkpoints<D> {
+    pub(super) fn new(space: D, limits: Limits, segment_budget: usize, now: Instant) -> Self {
+        Self {
+            space,
+            limits,
+            segment_max_bytes: segment_budget.max(limits.overlay_bytes + limits.overlay_bytes / 2),
+            stage: Stage::Idle,
+            is_due: false,
+            is_behind: false,
+            follow_up: FollowUp::NotNeeded,
+            overlay_since: now,
+            segment_bytes: 0,
+            disk: DiskState::default(),
+            is_wal_full: false,
+        }
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.stage == Stage::Running
+    }
+
+    pub(super) fn waits_for_space(&self) -> bool {
+        self.stage == Stage::WaitsForSpace
+    }
+
+    pub(super) fn is_wal_full(&self) -> bool {
+        self.is_wal_full
+    }
+
+    pub(super) fn set_wal_full(&mut self, is_full: bool) {
+        self.is_wal_full = is_full;
+    }
+
+    /// Counts the bytes that a round adds to the WAL.
+    pub(super) fn count_round(&mut self, bytes: usize) {
+        self.segment_bytes += bytes;
+    }
+
+    /// Passes the state of the disk and the pressure to the lane.
+    pub(super) fn apply_backpressure(&mut self, lane: &mut Lane<D::State>) {
+        let (disk, free_bytes) = self.space.plan(lane.state());
+        self.disk = if self.is_wal_full || self.waits_for_space() { DiskState::Full } else { disk };
+        lane.set_disk(self.disk, free_bytes);
+        lane.set_disk_size(self.space.total_bytes());
+        let pressure = self.pressure(lane.state());
+        self.is_behind |= pressure != Pressure::None;
+        lane.set_pressure(pressure);
+    }
+
+    /// Returns the pressure of an overlay that fills during a checkpoint. Snapshots wait from three quarters of the limit. Writes are
+    /// rejected at the limit, and log entries at twice the limit.
+    pub(super) fn pressure(&self, state: &D::State) -> Pressure {
+        let (bytes, limit) = (state.overlay_bytes(), self.limits.overlay_bytes);
+        let load = match self.stage {
+            Stage::Idle => return Pressure::None,
+            // A checkpoint that waits for space does not get it sooner if fewer keys are deleted.
+            Stage::WaitsForSpace => bytes,
+            Stage::Running => self.load(state),
+        };
+        if load < limit / 4 * 3 {
+            Pressure::None
+        } else if load < limit {
+            Pressure::HoldSnapshots
+        } else if bytes < 2 * limit {
+            Pressure::RefuseWrites
+        } else {
+            Pressure::RefuseEntries
+        }
+    }
+
+    pub(super) fn disk_load(&self, state: &D::State) -> DiskLoad {
+        // A checkpoint that is due counts as running. Otherwise its overlay could grow by another round.
+        let is_written = self.is_running() || self.is_due && !self.waits_for_space();
+        DiskLoad {
+            overlay_bytes: is_written.then(|| state.overlay_bytes()),
+            pauses_writes: is_written && self.load(state) >= self.limits.overlay_bytes,
+            is_segment_full: self.segment_bytes >= 2 * self.segment_max_bytes,
+            is_full: self.is_wal_full || self.disk == DiskState::Full,
+        }
+    }
+
+    /// Returns the size of the overlay, or more if the WAL segment is closer to its limit. Writes that replace the same keys don't grow
+    /// the overlay, but a restart reads all of them into memory.
+    fn load(&self, state: &D::State) -> usize {
+        let overlay_bytes = self.space.overlay_bytes(state, self.limits.overlay_bytes);
+        if overlay_bytes == 0 {
+            return 0;
+        }
+        let scaled = self.segment_bytes as u128 * self.limits.overlay_bytes as u128 / self.segment_max_bytes as u128;
+        overlay_bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
+    }
+
+    /// Marks a checkpoint as due if the overlay is large or old enough.
+    pub(super) fn update_due(&mut self, now: Instant, state: &D::State) {
+        let bytes = self.load(state);
+        let has_work = bytes > 0 || self.follow_up != FollowUp::NotNeeded;
+        if !has_work {
+            self.overlay_since = now;
+        }
+        let age = now.since(self.overlay_since);
+        let frees_space = self.disk == DiskState::Full || self.follow_up == FollowUp::Soon;
+        let is_old = age >= self.limits.overlay_age || frees_space && age >= RELEASING_MAX_AGE;
+        self.is_due =
+            !self.is_running() && has_work && (self.is_behind || bytes >= self.limits.overlay_bytes || is_old);
+    }
+
+    /// Returns whether a checkpoint begins, and with it a WAL segment.
+    pub(super) fn begin(&mut self, now: Instant, state: &D::State) -> bool {
+        if !std::mem::take(&mut self.is_due) {
+            return false;
+        }
+        if !self.space.has_space(state) {
+            self.stage = Stage::WaitsForSpace;
+            return false;
+        }
+        self.stage = Stage::Running;
+        self.is_behind = false;
+        self.overlay_since = now;
+        self.segment_bytes = 0;
+        true
+    }
+
+    pub(super) fn end(&mut self, follow_up: FollowUp) {
+        assert!(self.is_running(), "only a running checkpoint ends");
+        self.stage = Stage::Idle;
+        self.follow_up = follow_up;
+    }
+
+    pub(super) fn check(&self, state: &D::State) {
+        assert!(!(self.is_running() && self.is_due), "at most one checkpoint runs");
+        let is_full = state.overlay_bytes() >= self.limits.overlay_bytes;
+        assert!(!is_full || self.is_due || self.stage != Stage::Idle, "a full overlay gets a checkpoint");
+    }
+}

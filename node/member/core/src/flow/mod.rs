@@ -1,0 +1,207 @@
+//! Flow control of a lane: decides which inputs it processes now, and when it writes a checkpoint.
+//!
+//! ```text
+//!  any thread   Queued ─▶ inbox                                                full: 429, or the leader sends it again
+//!  a round      persisted, checkpointed, set_wal_full                          events of the disk
+//!               begin_inputs ─▶ release × n ─▶ take_expired                    inputs that have waited
+//!               (admit_request or admit_message ─▶ count_replies) × n          new inputs
+//!               take_output ─▶ end_round
+//!  afterwards   begin_checkpoint, needs_round
+//! ```
+//!
+//! The server and the simulator make these calls in this order. `intake` and `checkpoints` have the rules and their invariants.
+//!
+//! # Invariants
+//!
+//! - Each request reaches the lane or is rejected, exactly once. A rejected request has changed nothing.
+//! - An input counts in [`Queued`] from its arrival until then.
+
+mod budgets;
+mod checkpoints;
+mod intake;
+pub mod payload;
+mod queued;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use annulus_types::id::{GroupId, MemberId};
+
+use crate::flow::checkpoints::{Checkpoints, DiskLoad};
+use crate::flow::intake::Intake;
+use crate::lane::{DiskState, Durable, GroupWrite, Input, Lane, Operation, Output, Refusal, Reply};
+use crate::message::PeerMessage;
+use crate::replica::Error;
+use crate::time::Instant;
+
+pub use budgets::Budgets;
+pub use checkpoints::{CheckpointSpace, FollowUp, Limits};
+pub use intake::{Admission, Incoming};
+pub use queued::Queued;
+
+/// A lane stops taking inputs when this many rounds are not durable yet. Ticks may still write a little.
+pub const ROUNDS_IN_FLIGHT: usize = 64;
+
+/// The flow control of one lane. `R` is the destination of a reply.
+pub struct FlowControl<D, R> {
+    queued: Arc<Queued>,
+    intake: Intake<R>,
+    checkpoints: Checkpoints<D>,
+    /// As of the start of the round's inputs.
+    disk: DiskLoad,
+    /// Number of the round's replies whose values are counted.
+    counted_replies: usize,
+}
+
+impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
+    /// Sets the limits of a lane that has not run a round yet, and returns its flow control.
+    pub fn new(lane: &mut Lane<D::State>, space: D, budgets: Budgets, limits: Limits, now: Instant) -> Self {
+        lane.limit_snapshot_chunks(budgets.snapshot_chunks);
+        lane.limit_overlay(limits.overlay_bytes);
+        let queued = Arc::new(Queued::new(&budgets));
+        Self {
+            intake: Intake::new(budgets, limits.overlay_bytes, Arc::clone(&queued)),
+            queued,
+            checkpoints: Checkpoints::new(space, limits, budgets.segment, now),
+            disk: DiskLoad::default(),
+            counted_replies: 0,
+        }
+    }
+
+    /// Returns the counters to which each request and message must be added when it arrives.
+    pub fn queued(&self) -> &Arc<Queued> {
+        &self.queued
+    }
+
+    /// Like [`Lane::get`], but rejects the get if there is no memory for its value.
+    pub fn get(&self, now: Instant, lane: &Lane<D::State>, group: GroupId, operation: &Operation) -> Option<Reply> {
+        let mut reply = lane.get(now, group, operation)?;
+        self.queued.add_reply(&mut reply);
+        Some(reply)
+    }
+
+    /// Whether a round takes inputs. If not, the lane waits for the disk.
+    pub fn takes_inputs(&self) -> bool {
+        self.intake.undurable_rounds() < ROUNDS_IN_FLIGHT
+    }
+
+    /// Passes the proof of a sync to the lane.
+    pub fn persisted(&mut self, now: Instant, lane: &mut Lane<D::State>, proof: Durable) -> Result<(), Error> {
+        self.intake.persisted(proof.round());
+        lane.step(now, Input::Persisted(proof))
+    }
+
+    /// Records that the running checkpoint has ended.
+    pub fn checkpointed(&mut self, follow_up: FollowUp) {
+        self.checkpoints.end(follow_up);
+    }
+
+    /// Records whether the WAL waits for space.
+    pub fn set_wal_full(&mut self, lane: &mut Lane<D::State>, is_full: bool) {
+        self.checkpoints.set_wal_full(is_full);
+        if is_full {
+            lane.set_disk(DiskState::Full, 0);
+        }
+    }
+
+    /// Measures the load by which the inputs of this round are admitted.
+    pub fn begin_inputs(&mut self, lane: &mut Lane<D::State>) {
+        if self.intake.has_waiting() {
+            // If a checkpoint has just ended, the lane must no longer reject inputs.
+            self.checkpoints.apply_backpressure(lane);
+        }
+        self.disk = self.checkpoints.disk_load(lane.state());
+        self.counted_replies = 0;
+    }
+
+    /// Removes the next waiting input for which the lane has memory. The lane must process it before the next call.
+    pub fn release(&mut self, lane: &Lane<D::State>) -> Option<Admission<R>> {
+        if self.takes_inputs() { self.intake.release(lane, self.disk) } else { None }
+    }
+
+    /// Removes the writes that have waited too long, and returns their rejections.
+    pub fn take_expired(&mut self, now: Instant) -> Vec<Admission<R>> {
+        self.intake.take_expired(now)
+    }
+
+    /// Admits or rejects a new request. Returns `None` if it waits.
+    pub fn admit_request(&mut self, now: Instant, lane: &Lane<D::State>, request: Incoming<R>) -> Option<Admission<R>> {
+        // A write that waited for space in the log would block the reads behind it. Operations that add data go to the lane, which
+        // rejects them or replays an earlier result.
+        if self.checkpoints.is_wal_full()
+            && matches!(request.operation, Operation::Write(_) | Operation::Lock(_) | Operation::Txn(_))
+            && request.operation.added_bytes().is_none()
+        {
+            return Some(Admission::Rejected(request.reply_to, Refusal::DiskFull));
+        }
+        self.intake.admit_request(now, lane, request, self.disk)
+    }
+
+    /// Admits a new message of a replica. Returns `None` if it waits.
+    pub fn admit_message(&mut self, from: MemberId, message: PeerMessage) -> Option<Admission<R>> {
+        self.intake.admit_message(from, message, self.disk)
+    }
+
+    /// Counts the values of the lane's new replies, and rejects the reads for which there is no memory. One round can have a thousand
+    /// reads, so their values count before it ends.
+    pub fn count_replies(&mut self, lane: &mut Lane<D::State>) {
+        let replies = lane.replies_mut();
+        replies[self.counted_replies..].iter_mut().for_each(|(_, reply)| self.queued.add_reply(reply));
+        self.counted_replies = replies.len();
+    }
+
+    /// Like [`Lane::take_output`], but applies backpressure first, and counts the writes.
+    pub fn take_output(&mut self, now: Instant, lane: &mut Lane<D::State>) -> Result<Output, Error> {
+        self.checkpoints.apply_backpressure(lane);
+        let output = lane.take_output(now)?;
+        if let Some(writes) = &output.writes {
+            let bytes = payload::of_round(writes);
+            self.intake.count_round(writes.round(), bytes);
+            self.checkpoints.count_round(bytes);
+        }
+        Ok(output)
+    }
+
+    /// Compacts the logs if they are too large, and decides whether a checkpoint is due.
+    pub fn end_round(&mut self, now: Instant, lane: &mut Lane<D::State>) {
+        self.intake.end_round(lane);
+        self.checkpoints.update_due(now, lane.state());
+    }
+
+    /// Whether another round would process a waiting input or a committed entry. Call this after each round, and after a checkpoint has
+    /// begun.
+    pub fn needs_round(&self, lane: &Lane<D::State>) -> bool {
+        let has_input = self.intake.has_waiting() && self.takes_inputs();
+        has_input && self.intake.can_release(lane, self.checkpoints.disk_load(lane.state())) || lane.can_apply()
+    }
+
+    /// Whether [`Self::begin_checkpoint`] must be called, as of the last round.
+    pub fn is_checkpoint_due(&self) -> bool {
+        self.checkpoints.is_due()
+    }
+
+    /// Calls [`Lane::begin_checkpoint`] if a checkpoint is due and the disk has space for it. The caller must then freeze the state.
+    pub fn begin_checkpoint(&mut self, now: Instant, lane: &mut Lane<D::State>) -> Option<Vec<GroupWrite>> {
+        self.checkpoints.begin(now, lane.state()).then(|| lane.begin_checkpoint())
+    }
+
+    /// Whether a checkpoint has begun and not ended.
+    pub fn is_checkpointing(&self) -> bool {
+        self.checkpoints.is_running()
+    }
+
+    /// Whether the disk had no space for the last checkpoint that was due.
+    pub fn checkpoint_waits(&self) -> bool {
+        self.checkpoints.waits_for_space()
+    }
+
+    /// Panics if an invariant is violated. Call this between rounds. `inbox_bytes` is the [size](payload) of the inputs that no round has
+    /// taken yet.
+    pub fn check(&self, lane: &Lane<D::State>, inbox_bytes: usize) {
+        assert_eq!(self.queued.input_bytes(), inbox_bytes + self.intake.waiting_bytes(), "only waiting inputs count");
+        assert_eq!(self.intake.undurable_rounds(), lane.rounds_in_flight(), "each round counts until it is durable");
+        self.intake.check(self.checkpoints.disk_load(lane.state()));
+        self.checkpoints.check(lane.state());
+    }
+}

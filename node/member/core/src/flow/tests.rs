@@ -1,0 +1,240 @@
+//! Runs the flow control of a store with one member. Its WAL and its checkpoints make progress only on request.
+
+use std::time::Duration;
+
+use annulus_types::id::RequestId;
+use raft::eraftpb::{Entry, Message, MessageType};
+
+use super::*;
+use crate::lane::{LogBudget, Pressure, Request, Writes};
+use crate::membership::tests::{id, map};
+use crate::message::Body;
+use crate::partition::{Change, Condition, Key, Write};
+use crate::replica::Settings;
+use crate::state::{MemoryState, State, TableId};
+
+const PROPOSED: usize = 3000;
+const LIMITS: Limits = Limits { overlay_bytes: 40_000, overlay_age: Duration::from_secs(60) };
+
+/// Space for an overlay of this size.
+struct Space(usize);
+
+impl CheckpointSpace for Space {
+    type State = MemoryState;
+
+    fn plan(&mut self, _: &MemoryState) -> (DiskState, u64) {
+        (DiskState::Enough, u64::MAX)
+    }
+
+    fn total_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    fn overlay_bytes(&self, state: &MemoryState, _: usize) -> usize {
+        state.overlay_bytes()
+    }
+
+    fn has_space(&mut self, state: &MemoryState) -> bool {
+        state.overlay_bytes() <= self.0
+    }
+}
+
+fn grow(state: &mut MemoryState, bytes: usize) {
+    state.put(TableId::log_of(GroupId(9)), "".into(), vec![0; bytes].into());
+}
+
+fn overlay(bytes: usize) -> MemoryState {
+    let mut state = MemoryState::default();
+    grow(&mut state, bytes);
+    state
+}
+
+fn checkpoints() -> Checkpoints<Space> {
+    Checkpoints::new(Space(50_000), LIMITS, 100_000, Instant(0))
+}
+
+fn put(bytes: usize) -> Change {
+    Change::Put { value: vec![0; bytes].into(), ttl_ms: None }
+}
+
+struct Store {
+    lane: Lane<MemoryState>,
+    flow: FlowControl<Space, u64>,
+    now: Instant,
+    unsynced: Vec<Writes>,
+    /// The numbers of the inputs that no longer wait.
+    admitted: Vec<u64>,
+    rejected: Vec<(u64, Refusal)>,
+}
+
+impl Store {
+    fn new() -> Self {
+        let (now, log_budget, election_timeout) = (Instant(1), LogBudget::default(), Duration::from_secs(1));
+        let settings =
+            Settings { member: id(1), seed: 1, election_timeout, max_uncommitted_bytes: 1 << 20, log_budget };
+        let mut lane = Lane::recover(settings, MemoryState::default(), [], now).unwrap();
+        let flow = FlowControl::new(&mut lane, Space(usize::MAX), Budgets::new(PROPOSED, 0, log_budget), LIMITS, now);
+        lane.bootstrap(&Arc::new(map(1, 1, &[1])), |_| true, now).unwrap();
+        let mut store = Self { lane, flow, now, unsynced: Vec::new(), admitted: Vec::new(), rejected: Vec::new() };
+        for _ in 0..30 {
+            store.now = store.now + election_timeout / 10;
+            store.lane.step(store.now, Input::Tick).unwrap();
+            store.sync();
+        }
+        assert!(store.lane.replicas().all(|replica| replica.leads()));
+        store
+    }
+
+    fn round(&mut self, input: impl FnOnce(&mut Self) -> Option<Admission<u64>>) {
+        self.flow.begin_inputs(&mut self.lane);
+        while let Some(admission) = self.flow.release(&self.lane) {
+            self.execute(admission);
+        }
+        for admission in self.flow.take_expired(self.now).into_iter().chain(input(self)) {
+            self.execute(admission);
+        }
+        self.unsynced.extend(self.flow.take_output(self.now, &mut self.lane).unwrap().writes);
+        self.flow.end_round(self.now, &mut self.lane);
+        self.flow.check(&self.lane, 0);
+        if self.flow.needs_round(&self.lane) {
+            self.idle_round();
+        }
+    }
+
+    fn idle_round(&mut self) {
+        self.round(|_| None);
+    }
+
+    fn execute(&mut self, admission: Admission<u64>) {
+        match admission {
+            Admission::Request(Incoming { group, operation, deadline, reply_to }) => {
+                self.admitted.push(reply_to);
+                let request = Request { id: RequestId(reply_to), group, deadline, operation };
+                self.lane.step(self.now, Input::Request(request)).unwrap();
+            }
+            Admission::Message { from, .. } => self.admitted.push(from.get()),
+            Admission::Rejected(number, refusal) => self.rejected.push((number, refusal)),
+        }
+    }
+
+    fn sync(&mut self) {
+        for writes in std::mem::take(&mut self.unsynced) {
+            self.flow.persisted(self.now, &mut self.lane, writes.into_durable()).unwrap();
+        }
+        self.idle_round();
+    }
+
+    fn write(&mut self, number: u64, group: GroupId, change: Change) {
+        let (key, condition) = (Key::new("key".into()).unwrap(), Condition::Always);
+        let operation =
+            Operation::Write(Write { key, condition, change, idempotency_key: None, age_ms: 0, fence: None });
+        assert!(self.flow.queued().add_request(&operation));
+        let request = Incoming { group, operation, deadline: self.now + Duration::from_secs(1), reply_to: number };
+        self.round(|store| store.flow.admit_request(store.now, &store.lane, request));
+    }
+
+    fn receive(&mut self, number: u64, kind: MessageType, bytes: usize) {
+        let mut message = Message::default();
+        message.set_msg_type(kind);
+        message.entries.push(Entry { data: vec![0; bytes].into(), ..Entry::default() });
+        let message = PeerMessage { group: GroupId(3), body: Body::Raft { message, stamp: 0 } };
+        assert!(self.flow.queued().add_message(&message));
+        self.round(|store| store.flow.admit_message(id(number), message));
+    }
+}
+
+#[test]
+fn writes_wait_for_earlier_ones_except_small_writes_of_other_groups() {
+    let mut store = Store::new();
+    store.write(1, GroupId(1), put(PROPOSED));
+    store.write(2, GroupId(1), put(10));
+    store.write(3, GroupId(2), put(PROPOSED / 2));
+    store.write(4, GroupId(2), put(10));
+    assert_eq!(store.admitted, [1, 4]);
+    store.sync();
+    assert_eq!(store.admitted, [1, 4, 2, 3]);
+}
+
+#[test]
+fn a_write_is_rejected_after_half_of_its_timeout() {
+    let mut store = Store::new();
+    store.write(1, GroupId(1), put(PROPOSED));
+    store.write(2, GroupId(1), put(PROPOSED));
+    for rejected in [vec![], vec![(2, Refusal::Busy)]] {
+        store.now = store.now + Duration::from_millis(250);
+        store.idle_round();
+        assert_eq!(store.rejected, rejected);
+    }
+}
+
+#[test]
+fn appends_wait_for_a_sync_in_order_and_heartbeats_pass() {
+    let mut store = Store::new();
+    store.write(1, GroupId(1), put(PROPOSED));
+    store.receive(2, MessageType::MsgAppend, PROPOSED);
+    store.receive(3, MessageType::MsgAppend, 0);
+    store.receive(4, MessageType::MsgHeartbeat, 0);
+    assert_eq!(store.admitted, [1, 4]);
+    store.sync();
+    assert_eq!(store.admitted, [1, 4, 2, 3]);
+}
+
+#[test]
+fn inputs_wait_for_room_in_the_overlay() {
+    let mut store = Store::new();
+    grow(store.lane.state_mut(), LIMITS.overlay_bytes);
+    store.idle_round();
+    store.write(1, GroupId(1), put(10));
+    store.receive(2, MessageType::MsgAppend, 10);
+    grow(store.lane.state_mut(), LIMITS.overlay_bytes);
+    store.receive(3, MessageType::MsgAppend, 10);
+    assert_eq!(store.admitted, [2]);
+    assert!(store.flow.begin_checkpoint(store.now, &mut store.lane).is_some());
+    store.lane.state_mut().freeze();
+    assert!(store.flow.needs_round(&store.lane));
+    store.idle_round();
+    assert_eq!(store.admitted, [2, 1, 3]);
+}
+
+#[test]
+fn no_write_waits_for_a_full_wal() {
+    let mut store = Store::new();
+    store.write(1, GroupId(1), put(PROPOSED));
+    store.flow.set_wal_full(&mut store.lane, true);
+    store.write(2, GroupId(1), put(PROPOSED));
+    store.write(3, GroupId(1), Change::Delete);
+    assert_eq!((store.admitted, store.rejected), (vec![1, 2], vec![(3, Refusal::DiskFull)]));
+}
+
+#[test]
+fn pressure_rises_from_three_quarters_of_the_overlay_during_a_checkpoint() {
+    use Pressure::{HoldSnapshots, None, RefuseEntries, RefuseWrites};
+    let mut checkpoints = checkpoints();
+    assert_eq!(checkpoints.pressure(&overlay(80_000)), None);
+    checkpoints.update_due(Instant(0), &overlay(40_000));
+    assert!(checkpoints.begin(Instant(0), &overlay(40_000)));
+    let pressures = [29_999, 30_000, 39_999, 40_000, 79_999, 80_000].map(|bytes| checkpoints.pressure(&overlay(bytes)));
+    assert_eq!(pressures, [None, HoldSnapshots, HoldSnapshots, RefuseWrites, RefuseWrites, RefuseEntries]);
+}
+
+#[test]
+fn a_checkpoint_is_due_for_a_large_or_old_overlay_or_a_long_wal() {
+    let is_due = |overlay_bytes, seconds, wal_bytes| {
+        let mut checkpoints = checkpoints();
+        checkpoints.count_round(wal_bytes);
+        checkpoints.update_due(Instant(0) + Duration::from_secs(seconds), &overlay(overlay_bytes));
+        checkpoints.is_due()
+    };
+    assert!(is_due(40_000, 0, 0) && is_due(1, 60, 0) && is_due(1, 0, 100_000));
+    assert!(!is_due(39_999, 59, 99_999) && !is_due(0, 60, 100_000));
+}
+
+#[test]
+fn a_checkpoint_waits_for_space() {
+    let mut checkpoints = checkpoints();
+    for (state, begins) in [(overlay(50_001), false), (overlay(50_000), true)] {
+        checkpoints.update_due(Instant(0), &state);
+        assert_eq!((checkpoints.begin(Instant(0), &state), checkpoints.waits_for_space()), (begins, !begins));
+        checkpoints.check(&state);
+    }
+}
