@@ -135,9 +135,8 @@ impl HttpMetrics {
         metrics
     }
 
-    /// Records a completed request. `route` is the index and the name of its route.
-    pub fn observe(&self, route: (usize, &'static str), method: &http::Method, status: u16, took: Duration) {
-        let (index, route) = route;
+    /// Records a completed request. `index` is the number of its route, below [`ROUTES`].
+    pub fn observe(&self, index: usize, route: &'static str, method: &http::Method, status: u16, took: Duration) {
         let method = METHODS.iter().position(|name| *name == method.as_str()).unwrap_or(METHODS.len() - 1);
         let class = status_class(status);
         self.resolved_requests[index][method][class]
@@ -284,9 +283,9 @@ mod tests {
     fn requests_are_counted_by_route_method_and_class_of_status() {
         let metrics = Metrics::new();
         let took = Duration::from_micros(70);
-        metrics.http.observe((0, "kv"), &http::Method::GET, 204, took);
-        metrics.http.observe((0, "kv"), &http::Method::GET, 200, took);
-        metrics.http.observe((1, "list"), &http::Method::PATCH, 507, took);
+        metrics.http.observe(0, "kv", &http::Method::GET, 204, took);
+        metrics.http.observe(0, "kv", &http::Method::GET, 200, took);
+        metrics.http.observe(1, "list", &http::Method::PATCH, 507, took);
         metrics.register(|registry| registry.register("lanes", "Lanes", Gauge::<i64>::default()));
         metrics.txns.observe(TxnKind::Several, TxnOutcome::Committed, 2, took);
         metrics.txns.observe(TxnKind::Snapshot, TxnOutcome::Conflict, 0, took);

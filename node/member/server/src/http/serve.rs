@@ -21,8 +21,10 @@ use tokio::time::timeout;
 
 use super::admin::{bootstrap, check, evict, history, keyspaces, members, plan, policy, recovery};
 use super::admission::caller::Caller;
-use super::admission::gate::{Gate, Rejected};
-use super::admission::visit::{Target, Visit};
+use super::admission::gate::Gate;
+use super::admission::target::Target;
+use super::admission::visit::Visit;
+use super::admission::{Identity, admit};
 use super::info::{console, openapi, probes, ring};
 use super::insight::metrics::InsightMetrics;
 use super::keys::{delete_prefix, kv, scan, touch};
@@ -37,10 +39,22 @@ use super::watch::{self, cors};
 use super::{backup, etcd, insight, txn};
 use crate::metrics::Metrics;
 use crate::router::{Router, timing};
+use crate::security::InEffect;
 use crate::security::audit::Event;
 
 /// Maximum number of characters of a path in an error or in the audit log.
 const SHOWN_PATH: usize = 200;
+
+/// A request for a route, with a valid head.
+struct Received<'a> {
+    gate: &'a Rc<Gate>,
+    connection: &'a Connection,
+    exchange: &'a Exchange<'a>,
+    visit: &'a Visit<'a>,
+    route: Route,
+    parts: &'a Parts,
+    headers: &'a Headers<'a>,
+}
 
 /// Serves one port on this thread until `shutdown` becomes true or its sender is dropped. Then waits for open requests.
 ///
@@ -89,7 +103,7 @@ fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
         } else {
             let (route, status) = (Route::Unknown, problem.kind().status().as_u16());
             // The method is not known. This one counts as `other`.
-            http.observe((route as usize, route.declaration().name), &Method::OPTIONS, status, Duration::ZERO);
+            http.observe(route as usize, route.declaration().name, &Method::OPTIONS, status, Duration::ZERO);
         }
     })
 }
@@ -110,7 +124,9 @@ impl<R: Router + 'static> Edge<R> {
             let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
             timing::scope(async move {
                 Ok(match annulus_etcd::Method::of(request.uri().path()).filter(|_| edge.port == Port::Client) {
-                    Some(call) => Box::pin(etcd::serve::respond(&edge, (&gate, &connection), call, request)).await,
+                    Some((method, format)) => {
+                        Box::pin(etcd::serve::respond(&edge, &gate, &connection, method, format, request)).await
+                    }
                     None => edge.respond(&gate, &connection, request).await,
                 })
             })
@@ -128,8 +144,9 @@ impl<R: Router + 'static> Edge<R> {
         let mut result = match Headers::read(&parts, exchange.fault()) {
             Ok(_) if let Some(response) = origins.and_then(|origins| cors::preflight(origins, &parts)) => Ok(response),
             Ok(headers) => {
-                self.authorize_and_handle((gate, connection), &visit, route, &parts, &headers, (&mut body, &exchange))
-                    .await
+                let (exchange, visit, parts) = (&exchange, &visit, &parts);
+                let received = Received { gate, connection, exchange, visit, route, parts, headers: &headers };
+                self.admit_and_handle(&received, &mut body).await
             }
             Err(problem) => Err(problem),
         };
@@ -145,61 +162,38 @@ impl<R: Router + 'static> Edge<R> {
         if route.is_v1() {
             response.headers_mut().insert(header::EPOCH, self.epoch_header());
         }
-        let row = (route as usize, route.declaration().name);
-        let status = response.status().as_u16();
-        self.resources.metrics.http.observe(row, &parts.method, status, visit.finish(status));
+        visit.finish(response.status().as_u16());
         response
     }
 
-    /// Calls the handler if the caller has the right of the route. Writes the audit log.
-    async fn authorize_and_handle(
-        &self,
-        (gate, connection): (&Rc<Gate>, &Connection),
-        visit: &Visit<'_>,
-        route: Route,
-        parts: &Parts,
-        headers: &Headers<'_>,
-        (body, exchange): (&mut Incoming, &Exchange<'_>),
-    ) -> Result<Response, Problem> {
-        let (security, operation) = (&self.resources.security, route.operation(&parts.method));
-        // Unknown paths and methods have no handler.
-        let right = operation.map_or(Right::None, |operation| operation.right);
-        if right != Right::None && route != Route::AdminStatus && !(self.port == Port::Admin && gate.is_system()) {
-            self.wait_for_policy().await?;
-        }
-        let (method, path) = (operation.map(|operation| operation.method), Some(route.path()));
-        let event = Event { port: self.port.name(), source: connection.source(), method, path, ..Event::default() };
-        let policy = security.in_effect();
-        let caller = gate.identify(&policy, route, right, &parts.headers).map_err(|Rejected { problem, reason }| {
-            security.audit.rejected(Event { status: Some(problem.kind().status().as_u16()), ..event }, &reason);
-            problem
-        })?;
-        let event = Event { subject: caller.subject(), ..event };
-        let audit_forbidden = |problem: &Problem| {
-            if matches!(problem.kind(), Kind::Forbidden | Kind::CrossSiteRequest) {
-                security.audit.rejected(Event { status: Some(403), ..event }, problem.detail());
-            }
+    /// Calls the handler if the request is admitted. Writes admin actions, and the handler's denials, to the audit log.
+    async fn admit_and_handle(&self, received: &Received<'_>, body: &mut Incoming) -> Result<Response, Problem> {
+        let Received { gate, connection, exchange, visit, route, parts, headers } = *received;
+        let right = Target::Route(route).right(&parts.method);
+        let identify = |policy: &InEffect| {
+            Ok(Identity { caller: gate.identify(policy, route, right, &parts.headers)?, keyspace: None })
         };
-        // Clients need the ring to start, and sidecars to stay ready.
-        visit.admit(Rc::clone(&caller), policy, route.is_v1() && route != Route::Ring && self.port == Port::Client)?;
-        self.check_site(parts).and_then(|()| caller.check_route(right)).inspect_err(audit_forbidden)?;
-        let is_read = method == Some("GET")
-            || matches!(route, Route::AdminKeyspaceRecords | Route::AdminLoadedRecords | Route::AdminQuestions);
+        admit(self, gate, visit, identify).await?;
+        let caller = visit.caller();
+        let is_get = route.operation(&parts.method).is_some_and(|operation| operation.method == "GET");
+        let is_read =
+            is_get || matches!(route, Route::AdminKeyspaceRecords | Route::AdminLoadedRecords | Route::AdminQuestions);
         let action = (right == Right::Admin && !is_read).then(|| {
             let path = parts.uri.path();
-            security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
+            let path = Some(&path[..path.floor_char_boundary(SHOWN_PATH)]);
+            self.resources.security.audit.action(Event { path, ..visit.event() })
         });
-        if method == Some("GET") && route.is_v1() && route != Route::Watch {
+        if is_get && route.is_v1() && route != Route::Watch {
             exchange.take_turn().await;
         }
-        let result = match self.check_request(&caller, route, parts, headers) {
-            Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, (gate, connection), &caller, parts)).await,
+        let result = match self.check_request(caller, route, parts, headers) {
+            Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, gate, connection, caller, parts)).await,
             Ok(()) if route == Route::Key => kv::handle(self, visit, parts, headers, body).await,
             // Boxed, because hyper moves this future for each request, and it is as large as its largest handler.
-            Ok(()) => Box::pin(self.handle(visit, &event, route, parts, headers, (body, exchange))).await,
+            Ok(()) => Box::pin(self.handle(received, body)).await,
             Err(problem) => Err(problem),
         };
-        let result = result.inspect_err(audit_forbidden);
+        let result = result.inspect_err(|problem| visit.audit_forbidden(problem));
         if let Some(action) = action {
             action.finish(&result);
         }
@@ -238,24 +232,17 @@ impl<R: Router + 'static> Edge<R> {
         Ok(())
     }
 
-    async fn handle(
-        &self,
-        visit: &Visit<'_>,
-        event: &Event<'_>,
-        route: Route,
-        parts: &Parts,
-        headers: &Headers<'_>,
-        (body, exchange): (&mut Incoming, &Exchange<'_>),
-    ) -> Result<Response, Problem> {
+    async fn handle(&self, received: &Received<'_>, body: &mut Incoming) -> Result<Response, Problem> {
+        let Received { exchange, visit, route, parts, headers, .. } = *received;
         let caller = visit.caller();
         match route {
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, visit, parts, headers).await,
             Route::List => scan::handle(self, visit, parts).await,
-            Route::Touch => touch::post(self, visit, parts, headers, (body, exchange)).await,
+            Route::Touch => touch::post(self, visit, parts, headers, body, exchange).await,
             Route::Lock | Route::LockRenew => lock::handle(self, visit, route, parts, headers, body).await,
             Route::Locks => locks::view::list(self, caller, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, visit, event, parts, headers, (body, exchange)).await,
-            Route::NewTxn => txn::post(self, visit, parts, headers, (body, exchange)).await,
+            Route::Renewals => renewals::post(self, visit, parts, headers, body, exchange).await,
+            Route::NewTxn => txn::post(self, visit, parts, headers, body, exchange).await,
             Route::Txn => txn::view::get(self, caller, parts).await,
             Route::Txns => txn::view::list(self, caller, parts.uri.query()).await,
             Route::Moments

@@ -59,7 +59,7 @@ pub(crate) struct KeyspaceAccess {
 }
 
 impl Caller {
-    pub(super) fn anonymous(is_unrestricted: bool) -> Self {
+    pub(crate) fn anonymous(is_unrestricted: bool) -> Self {
         Self { subject: None, scope: None, rights: Arc::default(), keyspace: None, is_unrestricted }
     }
 

@@ -1,9 +1,4 @@
-//! Decides whether a request may reach its handler, and identifies its caller.
-//!
-//! ```text
-//!  request ─▶ TLS as the policy requires ─▶ valid token or certificate ─▶ right of the route ─▶ Caller
-//!                    │ 400                        │ 401                       │ 403
-//! ```
+//! Checks the transport of a request, and identifies its caller by a token or a certificate.
 //!
 //! Every request is checked against the policy in effect, also on an old connection. A connection caches its last
 //! credentials until they expire or the policy changes, because verifying a signature takes much longer than a request.
@@ -33,6 +28,7 @@ use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use super::caller::Caller;
 use crate::http::state::port::Port;
 use crate::security::InEffect;
+use crate::security::audit::{Audit, Event};
 use crate::security::handshake::Transport;
 
 /// A connection is closed this long before its certificate expires, so that the client continues with its new one.
@@ -58,7 +54,25 @@ struct Identified {
 pub(crate) struct Rejected {
     pub(crate) problem: Problem,
     /// For logs only.
-    pub(crate) reason: String,
+    reason: String,
+    /// `None` unless its credentials are valid.
+    caller: Option<Rc<Caller>>,
+}
+
+impl Rejected {
+    pub(crate) fn new(problem: Problem, caller: Option<Rc<Caller>>) -> Self {
+        Self { reason: problem.detail().to_owned(), problem, caller }
+    }
+
+    /// Writes the rejection to the audit log, and returns the problem for the client.
+    pub(crate) fn report(self, audit: &Audit, event: Event<'_>) -> Problem {
+        let (kind, subject) = (self.problem.kind(), self.caller.as_deref().and_then(Caller::subject));
+        // The audit log has denied requests, but no malformed ones.
+        if kind != Kind::InvalidHeader {
+            audit.rejected(Event { subject, status: Some(kind.status().as_u16()), ..event }, &self.reason);
+        }
+        self.problem
+    }
 }
 
 impl Gate {
@@ -67,7 +81,7 @@ impl Gate {
     }
 
     /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.
-    pub(crate) fn is_system(&self) -> bool {
+    pub(super) fn is_system(&self) -> bool {
         matches!(self.transport, Transport::Tls(Some(Peer { role: Role::Member | Role::Operator, .. })))
     }
 
@@ -97,8 +111,7 @@ impl Gate {
             return Ok(Rc::new(Caller::anonymous(true)));
         }
         if !matches!(route, Route::Health | Route::Ready) {
-            self.check_transport(policy)
-                .map_err(|problem| Rejected { reason: problem.detail().to_owned(), problem })?;
+            self.check_transport(policy)?;
         }
         let is_open = match self.port {
             Port::Client => policy.clients == Clients::Open,
@@ -107,23 +120,23 @@ impl Gate {
         match self.caller(policy, headers, is_open) {
             Ok(caller) => Ok(caller),
             Err(_) if is_open || right == Right::None => Ok(Rc::new(Caller::anonymous(is_open))),
-            Err(reason) => Err(Rejected { problem: unauthenticated(), reason }),
+            Err(reason) => Err(Rejected { problem: unauthenticated(), reason, caller: None }),
         }
     }
 
     /// Checks the transport and the credentials of an etcd call. An open store also rejects invalid credentials, because their
     /// caller would otherwise get another keyspace.
     pub(crate) fn identify_strictly(&self, policy: &InEffect, authorization: &[u8]) -> Result<Rc<Caller>, Rejected> {
-        self.check_transport(policy).map_err(|problem| Rejected { reason: problem.detail().to_owned(), problem })?;
+        self.check_transport(policy)?;
         let reason = match self.caller_of(policy, authorization, policy.clients == Clients::Open) {
             Ok(caller) if caller.subject().is_some() || !self.has_certificate() => return Ok(caller),
             Ok(_) => "the certificate has expired, or its common name is invalid".to_owned(),
             Err(reason) => reason,
         };
-        Err(Rejected { problem: unauthenticated(), reason })
+        Err(Rejected { problem: unauthenticated(), reason, caller: None })
     }
 
-    pub(crate) fn check_transport(&self, policy: &InEffect) -> Result<(), Problem> {
+    pub(crate) fn check_transport(&self, policy: &InEffect) -> Result<(), Rejected> {
         let is_required = match self.port {
             Port::Client => policy.tls.clients == ClientTls::Required,
             Port::Admin => policy.tls.members == MemberTlsStep::Required,
@@ -138,7 +151,7 @@ impl Gate {
             }
             _ => return Ok(()),
         };
-        Err(Problem::new(kind, detail).closing())
+        Err(Rejected::new(Problem::new(kind, detail).closing(), None))
     }
 
     fn caller(&self, policy: &InEffect, headers: &HeaderMap, is_open: bool) -> Result<Rc<Caller>, String> {

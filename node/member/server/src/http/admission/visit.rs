@@ -17,28 +17,24 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 
 use super::caller::Caller;
+use super::target::Target;
 use crate::activity::top::{List, Load, Name, truncated};
 use crate::activity::{now_as_text, slow};
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
+use crate::http::state::port::Port;
 use crate::http::state::resources::Resources;
 use crate::limiting::rates::Class;
 use crate::limiting::rejections::Limit;
 use crate::router::timing;
 use crate::security::InEffect;
+use crate::security::audit::Event;
 
 /// Number of levels of a key that count as prefixes.
 const PREFIX_LEVELS: usize = 3;
 /// Maximum number of names that one request counts. A transaction of the etcd API can have thousands of keys.
 const MAX_NAMES: usize = 256;
 const MAX_AGENT_BYTES: usize = 64;
-
-/// The route or the call of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Target {
-    Route(Route),
-    Etcd(annulus_etcd::Method),
-}
 
 /// The effect of a request on a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +47,9 @@ pub(crate) enum Access {
 pub(crate) struct Visit<'a> {
     pub(crate) resources: &'a Resources,
     pub(crate) started: Instant,
-    target: Target,
-    parts: &'a Parts,
+    pub(super) target: Target,
+    pub(super) parts: &'a Parts,
+    port: Port,
     source: Option<SocketAddr>,
     /// The sender, and the policy by which it was identified.
     identity: OnceCell<(Rc<Caller>, Arc<InEffect>)>,
@@ -68,41 +65,6 @@ pub(crate) struct Visit<'a> {
     response: Cell<Option<(u16, Duration)>>,
 }
 
-impl Target {
-    /// Whether the request is the load of an application, and not that of an administrator or a monitor.
-    fn is_load(self) -> bool {
-        use annulus_etcd::Method::{Health, Other, Version};
-        match self {
-            Self::Route(Route::Ring | Route::Top | Route::Usage | Route::Slow | Route::Audit | Route::Overview) => {
-                false
-            }
-            Self::Route(route) => route.is_v1(),
-            Self::Etcd(method) => !matches!(method, Health | Version | Other),
-        }
-    }
-
-    fn class(self, method: &http::Method) -> Class {
-        use annulus_etcd::Method as Etcd;
-        match self {
-            Self::Route(Route::LockRenew | Route::Renewals) => Class::Free,
-            Self::Route(_) if method == http::Method::DELETE => Class::Free,
-            Self::Route(_) if method.is_safe() => Class::Read,
-            Self::Etcd(Etcd::DeleteRange | Etcd::Revoke | Etcd::KeepAlive | Etcd::Unlock | Etcd::Resign) => Class::Free,
-            Self::Route(_) | Self::Etcd(Etcd::Put | Etcd::Txn | Etcd::Compact | Etcd::Grant) => Class::Write,
-            Self::Etcd(Etcd::Lock | Etcd::Campaign | Etcd::Proclaim) => Class::Write,
-            Self::Etcd(_) => Class::Read,
-        }
-    }
-
-    fn waits(self) -> bool {
-        use annulus_etcd::Method::{Campaign, Lock};
-        match self {
-            Self::Route(route) => route == Route::Watch,
-            Self::Etcd(method) => method.is_stream() || matches!(method, Lock | Campaign),
-        }
-    }
-}
-
 impl<'a> Visit<'a> {
     pub(crate) fn new<R>(edge: &'a Edge<R>, target: Target, parts: &'a Parts, source: Option<SocketAddr>) -> Self {
         let started = Instant::now();
@@ -114,6 +76,7 @@ impl<'a> Visit<'a> {
             started,
             target,
             parts,
+            port: edge.port,
             source,
             identity,
             keyspace,
@@ -125,29 +88,29 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Sets the sender, and counts the request toward the limit of its subject.
-    pub(crate) fn admit(&self, caller: Rc<Caller>, policy: Arc<InEffect>, is_limited: bool) -> Result<(), Problem> {
-        let (caller, policy) = self.identity.get_or_init(|| (caller, policy));
-        let Some(subject) = caller.subject().filter(|_| is_limited) else { return Ok(()) };
-        let Some(limit) = policy.limits.requests_per_second(subject) else { return Ok(()) };
-        let class = self.target.class(&self.parts.method);
-        if self.resources.limiter.rates().admit(self.started, subject, limit, class) {
-            return Ok(());
+    /// Sets the sender, and the policy by which it was identified.
+    pub(super) fn set_identity(&self, caller: Rc<Caller>, policy: Arc<InEffect>) {
+        self.identity.get_or_init(|| (caller, policy));
+    }
+
+    /// Describes the request for the audit log.
+    pub(crate) fn event(&self) -> Event<'_> {
+        let subject = self.identity.get().and_then(|(caller, _)| caller.subject());
+        Event { subject, ..self.target.event(&self.parts.method, self.port, self.source) }
+    }
+
+    /// Writes a problem to the audit log if it denies access to the caller.
+    pub(crate) fn audit_forbidden(&self, problem: &Problem) {
+        if matches!(problem.kind(), Kind::Forbidden | Kind::CrossSiteRequest) {
+            self.resources.security.audit.rejected(Event { status: Some(403), ..self.event() }, problem.detail());
         }
-        self.count_rejection(Limit::Requests);
-        let unit = if limit == 1 { "request" } else { "requests" };
-        let detail = format!(
-            "`{subject}` has reached its limit of {limit} {unit} per second; send fewer, or raise `requestsPerSecond` in its \
-             access rule; nothing was changed"
-        );
-        Err(Problem::temporary(Kind::RateLimited, detail).with("subject", subject).with("limit", limit))
     }
 
     pub(super) fn count_rejection(&self, limit: Limit) {
         self.resources.limiter.rejections.of(limit).inc();
     }
 
-    /// Returns the sender. Handlers run only after [`Self::admit`].
+    /// Returns the sender. Handlers run only after the admission.
     pub(crate) fn caller(&self) -> &Caller {
         &self.identity.get().expect("the request was admitted").0
     }
@@ -168,7 +131,7 @@ impl<'a> Visit<'a> {
     }
 
     /// Sets the keyspace of all further names.
-    pub(crate) fn set_keyspace(&self, name: &keyspace::Name) {
+    pub(super) fn set_keyspace(&self, name: &keyspace::Name) {
         self.keyspace.get_or_init(|| name.clone());
     }
 
@@ -228,11 +191,15 @@ impl<'a> Visit<'a> {
         ends.take(PREFIX_LEVELS).for_each(|(end, _)| self.count(List::Prefixes, &key[..=end], access, bytes));
     }
 
-    /// Sets the status of the response, and returns the time until now.
-    pub(crate) fn finish(&self, status: u16) -> Duration {
+    /// Sets the status of the response, and counts the request in the metrics.
+    pub(crate) fn finish(&self, status: u16) {
         let took = self.started.elapsed();
         self.response.set(Some((status, took)));
-        took
+        let (index, name) = match self.target {
+            Target::Route(route) => (route as usize, route.declaration().name),
+            Target::Etcd(call) => (Route::ALL.len() + call as usize, call.name()),
+        };
+        self.resources.metrics.http.observe(index, name, &self.parts.method, status, took);
     }
 
     fn record_sample(&self) {

@@ -23,7 +23,6 @@ use super::credentials::Credentials;
 use super::errors;
 use crate::http::admission::caller::KeyspaceAccess;
 use crate::http::admission::gate::Gate;
-use crate::http::admission::visit::Visit;
 use crate::http::protocol::deadline::time_left;
 use crate::http::state::edge::Edge;
 use crate::router::{Leadership, Router};
@@ -69,18 +68,16 @@ impl<R> Clone for Call<R> {
 }
 
 impl<R: Router> Call<R> {
-    /// Checks the credentials, the metadata and the format level.
+    /// Checks the metadata and the format level of an admitted call.
     pub(super) async fn start(
         edge: &Rc<Edge<R>>,
-        visit: &Visit<'_>,
+        keyspace: KeyspaceAccess,
         credentials: Credentials,
         format: Format,
         headers: &HeaderMap,
     ) -> Result<Self, Status> {
         let convert = |problem| errors::of_problem(&edge.resources, &problem);
-        let (caller, KeyspaceAccess { name, may_write, creates }) = credentials.identify(&edge.resources)?;
-        visit.set_keyspace(&name);
-        visit.admit(caller, edge.resources.security.in_effect(), true).map_err(convert)?;
+        let KeyspaceAccess { name, may_write, creates } = keyspace;
         let timeout = headers.get(&GRPC_TIMEOUT).map(|value| parse_timeout(value.as_bytes())).transpose()?;
         let map = edge.map().map_err(convert)?;
         if map.level < KEYSPACE_LEVEL {
@@ -203,7 +200,7 @@ impl<R: Router> Call<R> {
 
     /// Checks that the credentials are still valid for this keyspace, and still allow writes if they did.
     pub(super) fn check_access(&self) -> Result<(), Status> {
-        let (_, access) = self.credentials.identify(&self.edge.resources)?;
+        let access = self.credentials.current_keyspace(&self.edge.resources)?;
         if access.name != self.name {
             return Err(self.credentials.forbid(&self.edge.resources, "the subject now has another keyspace"));
         }

@@ -1,4 +1,4 @@
-//! Identifies the caller of an etcd call, and writes rejections to the audit log.
+//! Identifies the caller of an etcd call: for its admission, and again while it runs.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -12,11 +12,13 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 
 use super::errors;
+use crate::http::admission::Identity;
 use crate::http::admission::caller::{Caller, KeyspaceAccess};
 use crate::http::admission::gate::{Gate, Rejected};
+use crate::http::admission::target::Target;
 use crate::http::state::port::Port;
 use crate::http::state::resources::Resources;
-use crate::security::audit::Event;
+use crate::security::InEffect;
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
 const BEARER: &[u8] = b"bearer ";
@@ -42,29 +44,26 @@ impl Credentials {
         Self { gate, source, method, authorization: token.map(authorization).unwrap_or_default(), named }
     }
 
-    /// Whether the store needs credentials, and the call has none.
-    pub(super) fn are_missing(&self, resources: &Resources) -> bool {
-        self.authorization.is_empty()
-            && !self.gate.has_certificate()
-            && resources.security.in_effect().clients != Clients::Open
+    /// Identifies the caller for the admission. A call that reveals nothing about the store needs no credentials, and gets no keyspace.
+    pub(super) fn identify(&self, policy: &InEffect) -> Result<Identity, Rejected> {
+        let are_missing =
+            self.authorization.is_empty() && !self.gate.has_certificate() && policy.clients != Clients::Open;
+        match self.method {
+            Method::Health => {}
+            Method::Version | Method::Authenticate | Method::Other => self.gate.check_transport(policy)?,
+            Method::MemberList if are_missing => self.gate.check_transport(policy)?,
+            _ => {
+                let caller = self.gate.identify_strictly(policy, &self.authorization)?;
+                return Ok(Identity { keyspace: Some(self.keyspace(policy, &caller)?), caller });
+            }
+        }
+        Ok(Identity { caller: Rc::new(Caller::anonymous(false)), keyspace: None })
     }
 
-    /// Checks that the connection has TLS as the policy requires.
-    pub(super) fn check_transport(&self, resources: &Resources) -> Result<(), Status> {
-        let checked = self.gate.check_transport(&resources.security.in_effect());
-        checked.map_err(|problem| self.reject(resources, None, &problem, problem.detail()))
-    }
-
-    /// Returns the caller and its keyspace under the policy in effect.
-    pub(super) fn identify(&self, resources: &Resources) -> Result<(Rc<Caller>, KeyspaceAccess), Status> {
+    /// Checks the credentials of a long call again, and returns its keyspace under the policy in effect.
+    pub(super) fn current_keyspace(&self, resources: &Resources) -> Result<KeyspaceAccess, Status> {
         let caller = self.caller(resources)?;
-        let access = match &self.named {
-            None => caller.keyspace(),
-            Some(Ok(name)) => caller.named_keyspace(&resources.security.in_effect().rules, name),
-            Some(Err(error)) => return Err(Status::invalid(format!("`Annulus-Keyspace`: {error}"))),
-        };
-        let access = access.map_err(|problem| self.reject(resources, caller.subject(), &problem, problem.detail()))?;
-        Ok((caller, access))
+        self.keyspace(&resources.security.in_effect(), &caller).map_err(|rejected| self.reject(resources, rejected))
     }
 
     /// Checks the password of `Authenticate`, which is a token.
@@ -73,7 +72,7 @@ impl Credentials {
         // After `AUTH_NOT_ENABLED`, clients continue without a token. A subject with its own keyspace would then write to `default`.
         if policy.has_keyspace_rules && !self.gate.is_tls() {
             let reason = "passwords are accepted only with TLS; use https:// instead of http://";
-            return Err(self.reject(resources, None, &Problem::new(Kind::TlsRequired, reason), reason));
+            return Err(self.reject(resources, Rejected::new(Problem::new(Kind::TlsRequired, reason), None)));
         }
         if policy.clients == Clients::Open && !(self.gate.is_tls() && policy.version() > 0) {
             return Err(Status::AUTH_NOT_ENABLED);
@@ -85,28 +84,42 @@ impl Credentials {
     /// Returns the error for a caller that lacks a right.
     pub(super) fn forbid(&self, resources: &Resources, reason: &'static str) -> Status {
         match self.caller(resources) {
-            Ok(caller) => self.reject(resources, caller.subject(), &Problem::new(Kind::Forbidden, reason), reason),
+            Ok(caller) => self.reject(resources, Rejected::new(Problem::new(Kind::Forbidden, reason), Some(caller))),
             Err(status) => status,
         }
     }
 
-    fn caller(&self, resources: &Resources) -> Result<Rc<Caller>, Status> {
-        let identified = self.gate.identify_strictly(&resources.security.in_effect(), &self.authorization);
-        identified.map_err(|Rejected { problem, reason }| match self.reject(resources, None, &problem, &reason) {
+    /// Converts a problem of the admission into the error that clients of etcd expect.
+    pub(super) fn status(&self, resources: &Resources, problem: &Problem) -> Status {
+        if problem.kind() == Kind::InvalidHeader {
+            return Status::invalid(problem.detail());
+        }
+        match errors::of_problem(resources, problem) {
             status if status != Status::INVALID_TOKEN || !self.authorization.is_empty() => status,
             _ if self.gate.certificate_expires_soon() => {
                 Status::new(Code::Unavailable, "the certificate of the connection has expired; connect again")
             }
             _ => Status::NO_CREDENTIALS,
-        })
+        }
     }
 
-    fn reject(&self, resources: &Resources, subject: Option<&str>, problem: &Problem, reason: &str) -> Status {
-        let (path, status) = (Some(self.method.name()), Some(problem.kind().status().as_u16()));
-        let event =
-            Event { port: Port::Client.name(), source: self.source, subject, method: Some("POST"), path, status };
-        resources.security.audit.rejected(event, reason);
-        errors::of_problem(resources, problem)
+    fn caller(&self, resources: &Resources) -> Result<Rc<Caller>, Status> {
+        let identified = self.gate.identify_strictly(&resources.security.in_effect(), &self.authorization);
+        identified.map_err(|rejected| self.reject(resources, rejected))
+    }
+
+    fn keyspace(&self, policy: &InEffect, caller: &Rc<Caller>) -> Result<KeyspaceAccess, Rejected> {
+        let access = match &self.named {
+            None => caller.keyspace(),
+            Some(Ok(name)) => caller.named_keyspace(&policy.rules, name),
+            Some(Err(error)) => Err(Problem::new(Kind::InvalidHeader, format!("`Annulus-Keyspace`: {error}"))),
+        };
+        access.map_err(|problem| Rejected::new(problem, Some(Rc::clone(caller))))
+    }
+
+    fn reject(&self, resources: &Resources, rejected: Rejected) -> Status {
+        let event = Target::Etcd(self.method).event(&http::Method::POST, Port::Client, self.source);
+        self.status(resources, &rejected.report(&resources.security.audit, event))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The etcd API on the client port, as gRPC and as JSON. [`annulus_etcd`] has the protocol.
 //!
 //! ```text
-//!  serve ─▶ credentials ─▶ call ─▶ kv · lease · watch · concurrency · cluster ─▶ Router
+//!  serve ─▶ admission ───▶ call ─▶ kv · lease · watch · concurrency · cluster ─▶ Router
 //!                       requests ─▶┘            └─▶ responses
 //! ```
 //!

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use annulus_api::route::Route;
 use annulus_etcd::messages::Empty;
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
 use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, Response, upload};
@@ -15,8 +14,10 @@ use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
 use super::{cluster, concurrency, errors, kv, lease, watch};
+use crate::http::admission::admit;
 use crate::http::admission::gate::Gate;
-use crate::http::admission::visit::{Target, Visit};
+use crate::http::admission::target::Target;
+use crate::http::admission::visit::Visit;
 use crate::http::protocol::headers::Headers;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
@@ -38,8 +39,10 @@ struct Received<'a, R> {
 /// Responds to one call.
 pub(crate) async fn respond<R: Router>(
     edge: &Rc<Edge<R>>,
-    (gate, connection): (&Rc<Gate>, &Connection),
-    (method, format): (Method, Format),
+    gate: &Rc<Gate>,
+    connection: &Connection,
+    method: Method,
+    format: Format,
     request: Request<Incoming>,
 ) -> Response {
     let exchange = Exchange::new(connection, &request);
@@ -67,27 +70,21 @@ pub(crate) async fn respond<R: Router>(
         connection.go_away();
         closes = true;
     }
-    let row = (Route::ALL.len() + method as usize, method.name());
-    edge.resources.metrics.http.observe(row, &received.parts.method, http_status, visit.finish(http_status));
+    visit.finish(http_status);
     exchange.finish(Ok(response), closes || edge.resources.is_leaving())
 }
 
 impl<R: Router> Received<'_, R> {
     async fn handle(&mut self, credentials: Credentials, exchange: &Exchange<'_>) -> Result<Response, Status> {
         let Self { edge, method, format, .. } = *self;
-        let convert = |problem| errors::of_problem(&edge.resources, &problem);
         self.check_protocol()?;
-        check_headers(self.parts, exchange.fault()).and_then(|()| edge.check_site(self.parts)).map_err(convert)?;
-        if !matches!(method, Method::Health | Method::Version) {
-            edge.wait_for_policy().await.map_err(convert)?;
-        }
-        if matches!(method, Method::Health | Method::Version | Method::Authenticate | Method::Other)
-            || (method == Method::MemberList && credentials.are_missing(&edge.resources))
-        {
+        check_headers(self.parts, exchange.fault()).map_err(|problem| errors::of_problem(&edge.resources, &problem))?;
+        let admitted = admit(edge, &credentials.gate, self.visit, |policy| credentials.identify(policy)).await;
+        let Some(keyspace) = admitted.map_err(|problem| credentials.status(&edge.resources, &problem))? else {
             return Box::pin(self.handle_anonymous(credentials)).await;
-        }
+        };
         let is_tls = credentials.gate.is_tls();
-        let call = Call::start(edge, self.visit, credentials, format, &self.parts.headers).await?;
+        let call = Call::start(edge, keyspace, credentials, format, &self.parts.headers).await?;
         let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
         let mut requests = self.requests(limit).await?;
         // The long calls have small responses, and a limit of their own.
@@ -125,9 +122,6 @@ impl<R: Router> Received<'_, R> {
     /// Serves the calls that reveal nothing about the store.
     async fn handle_anonymous(&mut self, credentials: Credentials) -> Result<Response, Status> {
         let Self { edge, method, format, .. } = *self;
-        if method != Method::Health {
-            credentials.check_transport(&edge.resources)?;
-        }
         if method == Method::Other {
             return Err(unimplemented(self.parts.uri.path(), format));
         }

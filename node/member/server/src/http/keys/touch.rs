@@ -45,7 +45,8 @@ pub(crate) async fn post<R: Router>(
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    (body, exchange): (&mut Incoming, &Exchange<'_>),
+    body: &mut Incoming,
+    exchange: &Exchange<'_>,
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;

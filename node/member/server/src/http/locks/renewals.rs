@@ -30,7 +30,6 @@ use crate::http::protocol::json::{from_json, to_json};
 use crate::http::protocol::{base64_field, query};
 use crate::http::state::edge::Edge;
 use crate::router::Router;
-use crate::security::audit::Event;
 
 /// A lock to be renewed.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,10 +43,10 @@ struct Renewal {
 pub(crate) async fn post<R: Router>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
-    event: &Event<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    (body, exchange): (&mut Incoming, &Exchange<'_>),
+    body: &mut Incoming,
+    exchange: &Exchange<'_>,
 ) -> Result<Response, Problem> {
     let timeout = lock::timeout(edge, parts)?;
     headers.no_condition()?;
@@ -57,22 +56,20 @@ pub(crate) async fn post<R: Router>(
     let renewals = read(&body)?;
     drop(body);
     let (caller, map) = (visit.caller(), edge.map()?);
-    let audit_forbidden = |problem: &Problem| {
-        edge.resources.security.audit.rejected(Event { status: Some(403), ..*event }, problem.detail());
-    };
     let results = join_all(renewals.iter().map(|renewal| {
         let group = map.partition_of(renewal.name.bytes()).group();
         async move {
             let leader = edge.router.other_leader(group).map(|leader| leader.to_string());
             let Renewal { name, token, ttl_ms } = renewal;
             // A client that has lost the right to one lock keeps its other locks.
-            let renewed = match caller.check(Can::Hold, name.bytes()).inspect_err(audit_forbidden) {
-                Ok(()) => {
-                    visit.count(List::Locks, name.bytes(), Access::Write, 0);
-                    lock::renewed(edge, group, name.clone(), *token, *ttl_ms, timeout).await
-                }
-                Err(problem) => Err(problem),
-            };
+            let renewed =
+                match caller.check(Can::Hold, name.bytes()).inspect_err(|problem| visit.audit_forbidden(problem)) {
+                    Ok(()) => {
+                        visit.count(List::Locks, name.bytes(), Access::Write, 0);
+                        lock::renewed(edge, group, name.clone(), *token, *ttl_ms, timeout).await
+                    }
+                    Err(problem) => Err(problem),
+                };
             let renewed = renewed.map_err(|problem| caller.hide_holders(name.bytes(), problem));
             if let Err(problem) = &renewed {
                 edge.resources.metrics.http.problems.report(problem);

@@ -9,9 +9,8 @@ use annulus_api::header::{self, CLUSTER};
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::map::Map;
 use annulus_http::response::Response;
-use annulus_http::{Kind, Problem, cross_site};
+use annulus_http::{Kind, Problem};
 use http::header::HeaderValue;
-use http::request::Parts;
 use tokio::sync::watch::Receiver;
 use tokio::time::sleep;
 
@@ -27,9 +26,6 @@ use crate::transactions::Transactions;
 /// Maximum time for which a request waits until a new store has a format level, and the interval of its checks.
 const FIRST_LEVEL_WAIT: Duration = Duration::from_secs(2);
 const FIRST_LEVEL_POLL: Duration = Duration::from_millis(10);
-/// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
-const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
-const POLICY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One port of one I/O thread.
 pub(crate) struct Edge<R> {
@@ -96,21 +92,6 @@ impl<R: Router> Edge<R> {
         Err(Problem::new(Kind::UpdateUnfinished, detail).with("format_level", level))
     }
 
-    /// Waits until a member that has just started or joined knows the policy.
-    pub(crate) async fn wait_for_policy(&self) -> Result<(), Problem> {
-        let mut waited = Duration::ZERO;
-        while self.resources.security.awaits_policy(|| self.router.map()) {
-            if waited >= POLICY_TIMEOUT {
-                let detail =
-                    "this member has not received the store's policy yet; try another member; nothing was changed";
-                return Err(Problem::temporary(Kind::NotReady, detail));
-            }
-            sleep(POLICY_INTERVAL).await;
-            waited += POLICY_INTERVAL;
-        }
-        Ok(())
-    }
-
     /// Returns the id of this member.
     pub(crate) fn member(&self) -> MemberId {
         *self.member.get_or_init(|| self.router.status().id)
@@ -170,18 +151,6 @@ impl<R: Router> Edge<R> {
              the ring again"
         );
         Err(Problem::new(Kind::WrongCluster, detail).with("cluster", cluster.to_string()))
-    }
-
-    /// Rejects a write that the page of another site has caused. A page at a member's own name is trusted.
-    pub(crate) fn check_site(&self, parts: &Parts) -> Result<(), Problem> {
-        cross_site::check(parts, |origin| {
-            let is_member = |address| {
-                self.router.map().is_some_and(|map| map.members.iter().any(|it| it.client_address == address))
-            };
-            let is_own = |address: &&str| parts.headers.get(http::header::HOST).is_some_and(|host| host == address);
-            self.resources.limits.watches.allowed_origins.contains(origin.as_bytes())
-                || origin.strip_prefix("http://").filter(is_own).is_some_and(is_member)
-        })
     }
 
     /// Returns the value of `Annulus-Epoch`.

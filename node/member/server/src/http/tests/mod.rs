@@ -1,6 +1,7 @@
 //! Tests of the HTTP API. They send raw bytes over a real socket to a server with a fake router.
 
 mod admin;
+mod admission;
 mod connections;
 mod etcd;
 mod evict;
@@ -39,7 +40,7 @@ use annulus_core::partition::{
 use annulus_core::recovery;
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
@@ -340,13 +341,19 @@ struct Server {
     serving: JoinHandle<()>,
 }
 
-/// Runs a test against a server with these limits.
-fn with_limits<F: Future<Output = ()>>(port: Port, limits: Limits, test: impl FnOnce(Server) -> F) {
+/// Runs a test on this thread, with a time limit.
+fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     LocalSet::new().block_on(&runtime, async {
-        let resources = Resources::new(limits, Arc::new(Metrics::new()), Arc::default(), Activity::default());
-        let test = test(Server::serve(port, Fake::new(), resources).await);
         tokio::time::timeout(Duration::from_secs(20), test).await.expect("the test ends in time");
+    });
+}
+
+/// Runs a test against a server with these limits.
+fn with_limits<F: Future<Output = ()>>(port: Port, limits: Limits, test: impl FnOnce(Server) -> F) {
+    run(async {
+        let resources = Resources::new(limits, Arc::new(Metrics::new()), Arc::default(), Activity::default());
+        test(Server::serve(port, Fake::new(), resources).await).await;
     });
 }
 
@@ -390,12 +397,12 @@ impl Server {
 }
 
 /// A connection that sends raw bytes.
-struct Client {
-    stream: TcpStream,
+struct Client<S = TcpStream> {
+    stream: S,
     unread: Vec<u8>,
 }
 
-impl Client {
+impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
     }

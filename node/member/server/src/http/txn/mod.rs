@@ -49,7 +49,8 @@ pub(super) async fn post<R: Router + 'static>(
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    (body, exchange): (&mut Incoming, &Exchange<'_>),
+    body: &mut Incoming,
+    exchange: &Exchange<'_>,
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;

@@ -39,7 +39,8 @@ use crate::router::Router;
 /// Starts a watch.
 pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
-    (gate, connection): (&Rc<Gate>, &Connection),
+    gate: &Rc<Gate>,
+    connection: &Connection,
     caller: &Caller,
     parts: &Parts,
 ) -> Result<Response, Problem> {
