@@ -50,7 +50,7 @@ pub(super) async fn correct<R: Router>(router: Rc<R>, shared: Arc<Shared>, addre
         if confirmed.is_empty() {
             continue;
         }
-        let command = Command::Members(corrected(&map, (shared.member, addresses.own()), confirmed));
+        let command = Command::Members(corrected(&map, shared.member, addresses.own(), confirmed));
         let intent = Intent { fence: 0, epoch: Some(map.epoch), command };
         match router.submit(GroupId::MAP, Operation::ChangeMap(intent), TIMEOUT).await {
             Reply::Changed(Ok(changed)) => {
@@ -65,7 +65,7 @@ pub(super) async fn correct<R: Router>(router: Rc<R>, shared: Arc<Shared>, addre
 
 /// All members with the addresses of those that have moved. Two members may have swapped addresses, so this member's own ones are
 /// corrected if another one has them now.
-fn corrected(map: &Map, (own, advertised): (MemberId, &Advertised), mut moved: Moved) -> Vec<Desired> {
+fn corrected(map: &Map, own: MemberId, advertised: &Advertised, mut moved: Moved) -> Vec<Desired> {
     let is_taken = |member: &Member| {
         moved.values().any(|moved| {
             moved.client_address == member.client_address
@@ -125,7 +125,7 @@ mod tests {
 
     fn hosts(own: &str, moved: &[(u64, &str)], map: &Map) -> Vec<String> {
         let moved = moved.iter().map(|(member, host)| (id(*member), advertised(host))).collect();
-        let desired = corrected(map, (id(1), &advertised(own)), moved).into_iter();
+        let desired = corrected(map, id(1), &advertised(own), moved).into_iter();
         desired.map(|member| member.peer_address.trim_end_matches(":7270").to_owned()).collect()
     }
 

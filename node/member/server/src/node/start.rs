@@ -262,8 +262,8 @@ async fn serve(
     let (waiters, replies, io) = start_io(clock).await?;
     let (map_sender, maps) = mpsc::channel(MAP_QUEUE);
     let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED_QUEUE);
-    let queues = (&replies[..], &map_sender, &abandoned_sender);
-    let lanes = spawn_lanes(&config, &volume, &shared, &links, clock, queues)?;
+    let outputs = LaneOutputs { links: &links, replies: &replies, maps: &map_sender, abandoned: &abandoned_sender };
+    let lanes = spawn_lanes(&config, &volume, &shared, clock, &outputs)?;
     let (info, disk) = (MemberInfo::from(&config), Arc::clone(&volume.disk));
     let membership =
         Membership::new(volume.disk, volume.identity, info.clone(), Arc::clone(&shared), links.clone(), lanes.clone());
@@ -420,13 +420,20 @@ fn connections_that_fit(wanted: usize, fit: usize) -> usize {
     wanted.min(fit)
 }
 
+/// The queues to which every lane sends.
+struct LaneOutputs<'a> {
+    links: &'a Links,
+    replies: &'a [ReplyQueue],
+    maps: &'a mpsc::Sender<Arc<Map>>,
+    abandoned: &'a mpsc::Sender<Vec<Found>>,
+}
+
 fn spawn_lanes(
     config: &Config,
     volume: &Volume,
     shared: &Arc<Shared>,
-    links: &Links,
     clock: Clock,
-    (replies, maps, abandoned): (&[ReplyQueue], &mpsc::Sender<Arc<Map>>, &mpsc::Sender<Vec<Found>>),
+    outputs: &LaneOutputs<'_>,
 ) -> Result<Vec<LaneHandle>, Error> {
     let identity = volume.identity.get();
     let options =
@@ -454,10 +461,10 @@ fn spawn_lanes(
                 identity: Arc::clone(&volume.identity),
                 shared: Arc::clone(shared),
                 clock,
-                links: links.clone(),
-                replies: replies.to_vec(),
-                maps: maps.clone(),
-                abandoned: abandoned.clone(),
+                links: outputs.links.clone(),
+                replies: outputs.replies.to_vec(),
+                maps: outputs.maps.clone(),
+                abandoned: outputs.abandoned.clone(),
                 map_lane: lanes.first().cloned(),
                 move_bytes_per_second: config.max_move_rate.as_usize() as u64,
                 history_bytes: Budgets::of_process().history / identity.lanes as usize,

@@ -64,7 +64,8 @@ pub(super) async fn handle<R: Router>(
 pub(super) async fn write_rows<R: Router>(
     edge: &Edge<R>,
     name: &str,
-    (id, step): (u64, u64),
+    id: u64,
+    step: u64,
     records: &[Record],
     deadline: Instant,
 ) -> Result<Response, Problem> {

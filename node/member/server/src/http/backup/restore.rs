@@ -134,7 +134,7 @@ pub(super) async fn load<R: Router>(
     let (body, _reservation) = edge.resources.read_body(body, MAX_LIST_BYTES).await?;
     let records = record::decode(body).map_err(|error| Problem::new(Kind::MalformedRequest, error.to_string()))?;
     if let Some(name) = keyspace {
-        return keyspace_loads::write_rows(edge, name, (id, step), &records, deadline).await;
+        return keyspace_loads::write_rows(edge, name, id, step, &records, deadline).await;
     }
     let (map, mut lists) = (edge.map()?, BTreeMap::<PartitionId, Vec<Record>>::new());
     for record in records {

@@ -44,7 +44,7 @@ impl Requests {
     }
 
     /// Reads the messages from a complete JSON body.
-    pub(super) fn of_json(resources: &Arc<Resources>, (body, memory): (Bytes, Reservation), is_stream: bool) -> Self {
+    pub(super) fn of_json(resources: &Arc<Resources>, body: Bytes, memory: Reservation, is_stream: bool) -> Self {
         let mut requests = Self::new(resources, Format::Json, memory);
         match is_stream {
             true => requests.splitter.push(body),

@@ -145,9 +145,9 @@ impl<R: Router> Received<'_, R> {
             return Requests::streamed(resources, self.format, body, limit);
         }
         let read = resources.read_body(self.body.insert(body), limit).await;
-        let whole = read.map_err(|problem| errors::of_problem(resources, &problem))?;
+        let (whole, memory) = read.map_err(|problem| errors::of_problem(resources, &problem))?;
         self.body = None;
-        Ok(Requests::of_json(resources, whole, is_stream))
+        Ok(Requests::of_json(resources, whole, memory, is_stream))
     }
 }
 

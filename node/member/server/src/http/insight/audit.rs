@@ -45,7 +45,7 @@ pub(super) async fn handle<R: Router>(
         log.events.sort_by(|one, other| other.time.cmp(&one.time));
         log.events.truncate(limit);
     };
-    let coverage = ask_all(edge, &map, (&Question::Audit(search), TIMEOUT), add).await;
+    let coverage = ask_all(edge, &map, &Question::Audit(search), TIMEOUT, add).await;
     Ok(content("application/json", edge.resources.memory.hold(to_json(&AuditLog { coverage, ..log }))?))
 }
 

@@ -50,7 +50,8 @@ pub(super) async fn ask<T: DeserializeOwned, R: Router>(
 pub(super) async fn ask_all<T: DeserializeOwned, R: Router>(
     edge: &Edge<R>,
     map: &Map,
-    (question, timeout): (&Question, Duration),
+    question: &Question,
+    timeout: Duration,
     mut add: impl FnMut(&Member, Result<T, String>),
 ) -> Coverage {
     let deadline = Instant::now() + timeout * 3;

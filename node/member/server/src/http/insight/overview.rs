@@ -31,7 +31,7 @@ async fn gather<R: Router>(edge: &Edge<R>) -> Result<Overview, Problem> {
         let (report, error) = result.map_or_else(|error| (None, Some(error)), |report| (Some(report), None));
         members.push(OverviewMember { id: Id(member.id), name: member.name.clone(), error, report });
     };
-    ask_all(edge, &map, (&Question::Report {}, QUICK), add).await;
+    ask_all(edge, &map, &Question::Report {}, QUICK, add).await;
     members.sort_unstable_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
     let backups = members.iter_mut().filter_map(|member| member.report.as_mut()?.last_backup.take());
     let last_backup = backups.max_by_key(|backup| backup.finished_ms);
@@ -52,6 +52,6 @@ pub(super) async fn put_last_backup<R: Router>(
         );
     }
     let (map, backup) = (edge.map()?, LastBackup { id, finished_ms: Clock::wall_ms() });
-    ask_all(edge, &map, (&Question::LastBackup(backup.clone()), QUICK), |_, _: Result<(), _>| {}).await;
+    ask_all(edge, &map, &Question::LastBackup(backup.clone()), QUICK, |_, _: Result<(), _>| {}).await;
     Ok(respond(&backup))
 }

@@ -48,7 +48,7 @@ async fn gather<R: Router>(edge: &Edge<R>) -> Result<SlowRequests, Problem> {
         requests.sort_by(|one, other| other.time.cmp(&one.time));
         requests.truncate(MAX_REQUESTS);
     };
-    let coverage = ask_all(edge, &map, (&Question::Slow { limit: share(&map) }, QUICK), add).await;
+    let coverage = ask_all(edge, &map, &Question::Slow { limit: share(&map) }, QUICK, add).await;
     let threshold_ms = u64::try_from(edge.resources.activity.slow.threshold.as_millis()).unwrap_or(u64::MAX);
     Ok(SlowRequests { coverage, threshold_ms, requests })
 }

@@ -54,6 +54,6 @@ async fn gather<R: Router>(edge: &Edge<R>) -> Result<Top, Problem> {
         seconds = seconds.max(report.seconds);
         sum.add_report(report);
     };
-    let coverage = ask_all(edge, &map, (&question, QUICK), add).await;
+    let coverage = ask_all(edge, &map, &question, QUICK, add).await;
     Ok(Top { coverage, seconds: seconds.round(), ..sum.report(1.0, MAX_ROWS) })
 }

@@ -56,10 +56,11 @@ pub(super) async fn handle<R: Router>(
     edge.check_level(INSIGHT_LEVEL, "`usage`").await?;
     let turns = if view.sees_all { &edge.resources.insight.admin_surveys } else { &edge.resources.insight.surveys };
     let (map, turn) = (edge.map()?, turns.take(deadline).await?);
-    let keyspaces = if prefix.is_empty() { keyspaces(edge, &map, view, (limit, deadline)).await } else { Vec::new() };
+    let keyspaces = if prefix.is_empty() { keyspaces(edge, &map, view, limit, deadline).await } else { Vec::new() };
     let survey = RefCell::new(Survey::new(&prefix, within, delimiter, map.partitions()));
     read_first_pages(edge, &map, &survey, deadline).await?;
-    read_samples(edge, &map, &survey, (if is_exact { deadline } else { started + QUICK }, deadline)).await;
+    let until = if is_exact { deadline } else { started + QUICK };
+    read_samples(edge, &map, &survey, until, deadline).await;
     let survey = survey.into_inner();
     let report = tokio::task::spawn_blocking(move || (survey.report(limit), turn).0).await;
     let Report { total, entries, rest } = report.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
@@ -107,7 +108,8 @@ async fn read_samples<R: Router>(
     edge: &Edge<R>,
     map: &Map,
     survey: &RefCell<Survey>,
-    (until, deadline): (Instant, Instant),
+    until: Instant,
+    deadline: Instant,
 ) {
     let next_query = |partition| {
         let (survey, now) = (survey.borrow(), Instant::now());
@@ -156,7 +158,8 @@ async fn keyspaces<R: Router>(
     edge: &Edge<R>,
     map: &Map,
     view: &View<'_>,
-    (limit, deadline): (usize, Instant),
+    limit: usize,
+    deadline: Instant,
 ) -> Vec<KeyspaceUsage> {
     let list =
         |partition| submit(edge, map, PartitionId(partition), Operation::Keyspace(keyspace::Request::List), deadline);

@@ -45,7 +45,8 @@ impl Feeds {
     /// Returns the feed of a keyspace, and starts it if necessary. `header` must be from a linearizable read.
     pub(crate) fn join<R: Router>(
         &self,
-        (router, resources): (&Rc<R>, &Arc<Resources>),
+        router: &Rc<R>,
+        resources: &Arc<Resources>,
         member: MemberId,
         name: &Name,
         header: Header,

@@ -81,7 +81,7 @@ pub(super) async fn post<R: Router + 'static>(
     {
         return Ok(response);
     }
-    run(edge, visit, &map, (transaction, &indexes), deadline).await
+    run(edge, visit, &map, transaction, &indexes, deadline).await
 }
 
 /// Returns the fence for the writes of the transaction.
@@ -128,7 +128,8 @@ async fn run<R: Router + 'static>(
     edge: &Edge<R>,
     visit: &Visit<'_>,
     map: &Map,
-    (mut transaction, indexes): (Transaction, &[usize]),
+    mut transaction: Transaction,
+    indexes: &[usize],
     deadline: Instant,
 ) -> Result<Response, Problem> {
     let rejection = quota::admit_transaction(edge, visit, &mut transaction, deadline).await?;

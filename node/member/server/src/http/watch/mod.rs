@@ -20,7 +20,6 @@ mod request;
 mod session;
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::watch::{ResetReason, Start};
@@ -60,9 +59,8 @@ pub(super) async fn handle<R: Router>(
     };
     let (sink, body) = Sink::new(Patience { places: hub.open.clone(), memory: hub.memory.clone() });
     let feed = feeding::feed(&edge.router, &edge.resources, &map);
-    let (router, resources) = (Rc::clone(&edge.router), Arc::clone(&edge.resources));
-    let start = (start, event_stream::requested_id(parts).into());
-    let session = Session::new((router, resources), feed, access, start, request.progress, sink);
+    let last_id = event_stream::requested_id(parts).into();
+    let session = Session::new(edge, feed, access, start, last_id, request.progress, sink);
     tokio::task::spawn_local(session.run(edge.shutdown(), place));
     if let Some(socket) = socket {
         connection.replace_place(socket);

@@ -16,6 +16,7 @@ use super::access::Access;
 use super::events::{Encoder, reason_name};
 use super::feeding::{STALLED_AFTER_POLLS, TICK, is_leaving};
 use crate::http::protocol::failure;
+use crate::http::state::edge::Edge;
 use crate::http::state::resources::Resources;
 use crate::http::state::watch_hub::{BATCH_BYTES, FeedState, SharedFeed, Sleeper, send};
 use crate::router::Router;
@@ -83,13 +84,15 @@ impl Drop for Subscription {
 
 impl<R: Router> Session<R> {
     pub(super) fn new(
-        (router, resources): (Rc<R>, Arc<Resources>),
+        edge: &Edge<R>,
         shared: Arc<SharedFeed>,
         access: Access,
-        (start, last_id): (Start, Vec<u8>),
+        start: Start,
+        last_id: Vec<u8>,
         progress: Duration,
         sink: Sink,
     ) -> Self {
+        let (router, resources) = (Rc::clone(&edge.router), Arc::clone(&edge.resources));
         let needs_progress = !matches!(&start, Start::After(id) if !id.is_in_reset());
         let subscription = Subscription::new(shared, &router.map().expect("the handler had a map"), &access, start);
         Self {

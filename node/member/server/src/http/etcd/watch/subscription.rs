@@ -50,7 +50,7 @@ impl<R: Router> Subscription<R> {
             status => status,
         })?;
         let edge = &call.edge;
-        let shared = edge.keyspace_feeds.join((&edge.router, &edge.resources), edge.member(), &call.name, header);
+        let shared = edge.keyspace_feeds.join(&edge.router, &edge.resources, edge.member(), &call.name, header);
         let (stream, wake) = (Stream::new(&mut shared.feed.borrow_mut()), Rc::new(Notify::new()));
         shared.streams.borrow_mut().insert(stream.id(), Rc::clone(&wake));
         Ok(Self { stream, call: call.clone(), wake, started: shared.clock.now(), shared })
