@@ -3,18 +3,7 @@
 //! ```text
 //! frame   := length:u32 crc32:u32 payload[length]        (the checksum is of the payload)
 //! payload := version:u8 item*
-//! item    := 1 cluster[16] from:u64 to:u64 epoch:u64                             hello
-//!          | 2 message                                                           to a replica (see `message`)
-//!          | 3 life:u64 number:u64 group:u32 timeout_ms:u32 operation            a forwarded request (see `request`)
-//!          | 4 life:u64 number:u64 reply                                         its response (see `request`)
-//!          | 5 map:bytes                                                         the sender's map (`docs/storage.md`)
-//!          | 6 life:u64 number:u64 group:u32                                       cancels a forwarded request
-//!          | 7 level:u16                                                           highest format level that the sender supports
-//!          | 8 client:bytes peer:bytes admin:bytes                                 addresses that the sender advertises
-//!          | 9                                                                     the link continues on another connection
 //! ```
-//!
-//! Item 8 is sent only if the map has at least format level 2, and item 9 from level 5.
 //!
 //! Payloads that begin with item 7 have version 3, all others version 2. Releases of format level 0 know only version
 //! 2.
@@ -37,10 +26,9 @@ use annulus_types::id::{ClusterId, GroupId, MemberId};
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
-use crate::codec::{Error, Reader, Result, Writer, read_member};
+use crate::codec::{Codec, Error, Reader, Result, Writer, encodings};
 use crate::map::level;
-use crate::message::{PeerMessage, read_message, write_message};
-use crate::request::codec::{read_operation, read_reply, write_operation, write_reply};
+use crate::message::PeerMessage;
 use crate::request::{Operation, Reply};
 
 /// Id of a forwarded request, returned with its response. It is unique across restarts of the sender.
@@ -73,15 +61,7 @@ pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated size of an item, from which a reader guesses the number of items in a frame.
 const USUAL_ITEM_BYTES: usize = 128;
 const MAX_RESERVED_ITEMS: usize = 64;
-const HELLO: u8 = 1;
-const GROUP: u8 = 2;
 const FORWARD: u8 = 3;
-const FORWARDED: u8 = 4;
-const MAP: u8 = 5;
-const CANCEL: u8 = 6;
-const SUPPORTED_LEVEL: u8 = 7;
-const ADVERTISED: u8 = 8;
-const HANDOVER: u8 = 9;
 
 /// An element of a frame's payload.
 #[derive(Debug, Clone, PartialEq)]
@@ -141,6 +121,42 @@ pub struct Forward {
     pub operation: Operation,
 }
 
+encodings! {
+    enum Item {
+        1 => Hello(hello: Hello),
+        2 => Group(message: PeerMessage),
+        FORWARD => Forward(forward: Forward),
+        4 => Forwarded { ticket: Ticket, reply: Reply },
+        5 => Map(map: Bytes),
+        6 => Cancel { ticket: Ticket, group: GroupId },
+        7 => SupportedLevel(level: u16),
+        8 => Advertised(addresses: Advertised), // From format level 2.
+        9 => Handover, // From format level 5.
+    }
+    struct Hello { cluster: ClusterId, from: MemberId, to: MemberId, epoch: u64 }
+    struct Ticket { life: u64, number: u64 }
+    struct Advertised { client_address: String, peer_address: String, admin_address: String }
+}
+
+impl Codec for Forward {
+    fn write(writer: &mut Writer, Self { ticket, group, timeout_ms, operation }: &Self) {
+        write_forward(writer, *ticket, *group, *timeout_ms, operation);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self> {
+        let (ticket, group) = (Ticket::read(reader)?, GroupId::read(reader)?);
+        Ok(Self { ticket, group, timeout_ms: reader.u32()?, operation: Operation::read(reader)? })
+    }
+}
+
+/// Writes a [`Forward`] with a borrowed operation.
+fn write_forward(writer: &mut Writer, ticket: Ticket, group: GroupId, timeout_ms: u32, operation: &Operation) {
+    Ticket::write(writer, &ticket);
+    GroupId::write(writer, &group);
+    writer.u32(timeout_ms);
+    Operation::write(writer, operation);
+}
+
 /// Builds one frame.
 #[derive(Debug)]
 pub struct FrameWriter {
@@ -167,8 +183,7 @@ impl FrameWriter {
         let mut writer = Writer::with_capacity(512);
         writer.u64(0);
         writer.u8(VERSION_WITH_LEVEL);
-        writer.u8(SUPPORTED_LEVEL);
-        writer.u16(level);
+        Item::write(&mut writer, &Item::SupportedLevel(level));
         Self { writer }
     }
 
@@ -184,58 +199,13 @@ impl FrameWriter {
 
     /// Adds an [`Item::Forward`]. The caller keeps the operation for a retry.
     pub fn push_forward(&mut self, ticket: Ticket, group: GroupId, timeout_ms: u32, operation: &Operation) {
-        let writer = &mut self.writer;
-        writer.u8(FORWARD);
-        write_ticket(writer, ticket);
-        writer.u32(group.0);
-        writer.u32(timeout_ms);
-        write_operation(writer, operation);
+        self.writer.u8(FORWARD);
+        write_forward(&mut self.writer, ticket, group, timeout_ms, operation);
     }
 
     /// Adds an item.
     pub fn push(&mut self, item: &Item) {
-        let writer = &mut self.writer;
-        match item {
-            Item::Hello(hello) => {
-                writer.u8(HELLO);
-                writer.raw(&hello.cluster.0);
-                writer.u64(hello.from.get());
-                writer.u64(hello.to.get());
-                writer.u64(hello.epoch);
-            }
-            Item::Group(message) => {
-                writer.u8(GROUP);
-                write_message(writer, message);
-            }
-            Item::Forward(Forward { ticket, group, timeout_ms, operation }) => {
-                self.push_forward(*ticket, *group, *timeout_ms, operation);
-            }
-            Item::Forwarded { ticket, reply } => {
-                writer.u8(FORWARDED);
-                write_ticket(writer, *ticket);
-                write_reply(writer, reply);
-            }
-            Item::Cancel { ticket, group } => {
-                writer.u8(CANCEL);
-                write_ticket(writer, *ticket);
-                writer.u32(group.0);
-            }
-            Item::SupportedLevel(level) => {
-                writer.u8(SUPPORTED_LEVEL);
-                writer.u16(*level);
-            }
-            Item::Advertised(advertised) => {
-                writer.u8(ADVERTISED);
-                writer.bytes(advertised.client_address.as_bytes());
-                writer.bytes(advertised.peer_address.as_bytes());
-                writer.bytes(advertised.admin_address.as_bytes());
-            }
-            Item::Handover => writer.u8(HANDOVER),
-            Item::Map(map) => {
-                writer.u8(MAP);
-                writer.bytes(map);
-            }
-        }
+        Item::write(&mut self.writer, item);
     }
 
     /// Fills in the header and returns the encoded frame.
@@ -272,44 +242,11 @@ pub fn read_payload(payload: Bytes, checksum: u32) -> Result<Vec<Item>> {
     // Items are large, and a list that grows would copy them.
     let mut items = Vec::with_capacity((reader.remaining() / USUAL_ITEM_BYTES).clamp(1, MAX_RESERVED_ITEMS));
     while reader.remaining() > 0 {
-        items.push(read_item(&mut reader)?);
+        items.push(Item::read(&mut reader)?);
     }
     Ok(items)
 }
 
-fn read_item(reader: &mut Reader) -> Result<Item> {
-    Ok(match reader.u8()? {
-        HELLO => {
-            let cluster = reader.raw(16)?;
-            let cluster = ClusterId(cluster[..].try_into().map_err(|_| reader.out_of_range())?);
-            Item::Hello(Hello { cluster, from: read_member(reader)?, to: read_member(reader)?, epoch: reader.u64()? })
-        }
-        GROUP => Item::Group(read_message(reader)?),
-        FORWARD => Item::Forward(Forward {
-            ticket: read_ticket(reader)?,
-            group: GroupId(reader.u32()?),
-            timeout_ms: reader.u32()?,
-            operation: read_operation(reader)?,
-        }),
-        FORWARDED => Item::Forwarded { ticket: read_ticket(reader)?, reply: read_reply(reader)? },
-        CANCEL => Item::Cancel { ticket: read_ticket(reader)?, group: GroupId(reader.u32()?) },
-        SUPPORTED_LEVEL => Item::SupportedLevel(reader.u16()?),
-        ADVERTISED => Item::Advertised(Advertised {
-            client_address: reader.text()?,
-            peer_address: reader.text()?,
-            admin_address: reader.text()?,
-        }),
-        HANDOVER => Item::Handover,
-        MAP => Item::Map(reader.bytes()?),
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-fn write_ticket(writer: &mut Writer, ticket: Ticket) {
-    writer.u64(ticket.life);
-    writer.u64(ticket.number);
-}
-
-fn read_ticket(reader: &mut Reader) -> Result<Ticket> {
-    Ok(Ticket { life: reader.u64()?, number: reader.u64()? })
-}
+#[cfg(test)]
+#[path = "old/frame.rs"]
+pub(crate) mod old;

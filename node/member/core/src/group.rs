@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use annulus_types::id::MemberId;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
-use crate::codec::{Reader, Result, Result as CodecResult, Writer, read_member};
+use crate::codec::{Codec, Omitted, Reader, Result, Writer, encodings};
 
 /// The index and term of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -53,44 +53,6 @@ pub enum Step {
     LeaveJoint,
 }
 
-impl Configure {
-    /// Encodes the epoch and the step.
-    pub fn write(&self, writer: &mut Writer) {
-        writer.u64(self.epoch);
-        match self.step {
-            Step::Fence => writer.u8(1),
-            Step::AddLearner(id) => {
-                writer.u8(2);
-                writer.u64(id.get());
-            }
-            Step::RemoveLearner(id) => {
-                writer.u8(3);
-                writer.u64(id.get());
-            }
-            Step::Swap { add, remove } => {
-                writer.u8(4);
-                writer.option(add, |writer, id| writer.u64(id.get()));
-                writer.option(remove, |writer, id| writer.u64(id.get()));
-            }
-            Step::LeaveJoint => writer.u8(5),
-        }
-    }
-
-    /// Decodes the epoch and the step.
-    pub fn read(reader: &mut Reader) -> CodecResult<Self> {
-        let epoch = reader.u64()?;
-        let step = match reader.u8()? {
-            1 => Step::Fence,
-            2 => Step::AddLearner(read_member(reader)?),
-            3 => Step::RemoveLearner(read_member(reader)?),
-            4 => Step::Swap { add: reader.option(read_member)?, remove: reader.option(read_member)? },
-            5 => Step::LeaveJoint,
-            id => return Err(reader.unknown(id)),
-        };
-        Ok(Self { epoch, step })
-    }
-}
-
 impl Step {
     /// Converts the step for raft-rs. Returns `None` if the Raft configuration does not change.
     pub(crate) fn for_raft(self) -> Option<ConfChangeV2> {
@@ -126,51 +88,24 @@ pub struct Tombstone {
     pub vote: u64,
 }
 
-/// Writes a log position.
-pub fn write_position(writer: &mut Writer, position: LogPosition) {
-    writer.u64(position.index);
-    writer.u64(position.term);
-}
-
-/// Reads a log position.
-pub fn read_position(reader: &mut Reader) -> Result<LogPosition> {
-    Ok(LogPosition { index: reader.u64()?, term: reader.u64()? })
-}
-
-/// Writes the voters and learners.
-pub fn write_conf_state(writer: &mut Writer, conf: &ConfState) {
-    for ids in [&conf.voters, &conf.learners, &conf.voters_outgoing, &conf.learners_next] {
-        writer.list(ids, |writer, id| writer.u64(*id));
+encodings! {
+    struct LogPosition { index: u64, term: u64 }
+    struct Tombstone { term: u64, vote: u64 }
+    struct Configuration { state: ConfState, epoch: u64 }
+    /// The old encoding of a configuration.
+    pub(crate) struct WithoutEpoch for Configuration { state: ConfState, epoch: Omitted }
+    struct ConfState {
+        voters: Vec<u64>, learners: Vec<u64>, voters_outgoing: Vec<u64>, learners_next: Vec<u64>, auto_leave: bool,
+        unknown_fields: Omitted, cached_size: Omitted,
     }
-    writer.bool(conf.auto_leave);
-}
-
-/// Reads the voters and learners.
-pub fn read_conf_state(reader: &mut Reader) -> Result<ConfState> {
-    Ok(ConfState {
-        voters: reader.list(Reader::u64)?,
-        learners: reader.list(Reader::u64)?,
-        voters_outgoing: reader.list(Reader::u64)?,
-        learners_next: reader.list(Reader::u64)?,
-        auto_leave: reader.bool()?,
-        ..ConfState::default()
-    })
-}
-
-/// Writes a configuration.
-pub fn write_configuration(writer: &mut Writer, configuration: &Configuration) {
-    write_conf_state(writer, &configuration.state);
-    writer.u64(configuration.epoch);
-}
-
-/// Reads a configuration.
-pub fn read_configuration(reader: &mut Reader) -> Result<Configuration> {
-    Ok(Configuration { state: read_conf_state(reader)?, epoch: reader.u64()? })
-}
-
-/// Reads the old encoding of a configuration, which has no epoch.
-pub fn read_configuration_without_epoch(reader: &mut Reader) -> Result<Configuration> {
-    Ok(Configuration { state: read_conf_state(reader)?, epoch: 0 })
+    struct Configure { epoch: u64, step: Step }
+    enum Step {
+        1 => Fence,
+        2 => AddLearner(id: MemberId),
+        3 => RemoveLearner(id: MemberId),
+        4 => Swap { add: Option<MemberId>, remove: Option<MemberId> },
+        5 => LeaveJoint,
+    }
 }
 
 /// Returns whether the configuration is valid and contains `member`, if one is given.
@@ -192,13 +127,36 @@ pub(super) fn is_valid_conf_state(conf_state: &ConfState, member: Option<MemberI
         && member.is_none_or(|member| named(member.get()))
 }
 
-/// Writes the term and vote of a removed replica.
-pub fn write_tombstone(writer: &mut Writer, tombstone: Tombstone) {
-    writer.u64(tombstone.term);
-    writer.u64(tombstone.vote);
+// Entry points for the record of a group.
+
+pub(crate) fn write_position(writer: &mut Writer, position: LogPosition) {
+    LogPosition::write(writer, &position);
 }
 
-/// Reads the term and vote of a removed replica.
-pub fn read_tombstone(reader: &mut Reader) -> Result<Tombstone> {
-    Ok(Tombstone { term: reader.u64()?, vote: reader.u64()? })
+pub(crate) fn read_position(reader: &mut Reader) -> Result<LogPosition> {
+    LogPosition::read(reader)
 }
+
+pub(crate) fn write_configuration(writer: &mut Writer, configuration: &Configuration) {
+    Configuration::write(writer, configuration);
+}
+
+pub(crate) fn read_configuration(reader: &mut Reader) -> Result<Configuration> {
+    Configuration::read(reader)
+}
+
+pub(crate) fn write_tombstone(writer: &mut Writer, tombstone: Tombstone) {
+    Tombstone::write(writer, &tombstone);
+}
+
+pub(crate) fn read_tombstone(reader: &mut Reader) -> Result<Tombstone> {
+    Tombstone::read(reader)
+}
+
+pub(crate) fn read_configuration_without_epoch(reader: &mut Reader) -> Result<Configuration> {
+    WithoutEpoch::read(reader)
+}
+
+#[cfg(test)]
+#[path = "old/group.rs"]
+pub(crate) mod old;

@@ -44,3 +44,6 @@ pub mod time;
 pub mod txn;
 pub mod wal;
 pub mod watch;
+
+#[cfg(test)]
+mod old;

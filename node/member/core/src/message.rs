@@ -1,10 +1,7 @@
 //! Messages between the replicas of a group. The protobuf encoding of raft-rs is never used on the network.
-//! `docs/storage.md` defines `position`, `records`, `configuration` and `entry`.
+//! `docs/storage.md` defines `entry`.
 //!
 //! ```text
-//! message := group:u32 body
-//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk | 6 position | 7 index:u64 check | 8 report usage
-//!            (2: a chunk whose `last` had no epoch; read, not written)
 //! raft    := kind:u8 term:u64 present:u16 numbers:u64* entries:list<entry>? context:bytes?
 //!            (bits of `present` from the lowest: log_term index commit commit_term request_snapshot reject_hint priority
 //!            stamp; then reject, entries, context)
@@ -13,24 +10,15 @@
 //!            `reject_hint` of a heartbeat: the leader's applied index, if `commit` is lower; older releases ignore it
 //!            `index` of a heartbeat response, from format level 6: 1 if the sender is watched
 //!            `request_snapshot` of an append response: the sender is damaged, and its log ends at `reject_hint`
-//! check   := 1 (wanted) | 2 (reading) | 3 count:u64 hash:u64 is_consistent:bool | 4 (unavailable) | 5 (snapshot rejected)
-//! chunk   := stream number:u32 records last:option<configuration>
-//! chunk_ack := stream next:u32
-//! stream  := term:u64 position attempt:u32
-//! report  := epoch:u64 list<group:u32 term:u64 configuration behind:list<u64> bytes:u64 sent:option<u64>>
-//! usage   := option<free_bytes:u64 total_bytes:u64> list<group:u32 keyspace_bytes:u64>
 //! ```
 
 use annulus_types::id::GroupId;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use crate::codec::{Reader, Result, Writer};
-use crate::group::{
-    Configuration, LogPosition, read_configuration, read_configuration_without_epoch, read_position,
-    write_configuration, write_position,
-};
-use crate::map::report::{Report, read_report, read_usage, write_report, write_usage};
+use crate::codec::{Codec, JointCodec, Omitted, Present, Reader, Result, Writer, encodings};
+use crate::group::{Configuration, LogPosition, WithoutEpoch};
+use crate::map::report::{Report, ReportWith, Usage};
 use crate::partition::check;
 
 /// A message between two replicas of a group. The link identifies the sender.
@@ -121,127 +109,44 @@ impl Chunk {
     }
 }
 
-const RAFT: u8 = 1;
-const CHUNK_WITHOUT_EPOCH: u8 = 2;
-const CHUNK_ACK: u8 = 3;
-const REPORT: u8 = 4;
-const CHUNK: u8 = 5;
-const APPLIED: u8 = 6;
-const CHECK: u8 = 7;
-const REPORT_WITH_USAGE: u8 = 8;
-
-/// Writes a message.
-pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
-    writer.u32(message.group.0);
-    match &message.body {
-        Body::Raft { message, stamp } => {
-            writer.u8(RAFT);
-            write_raft(writer, message, *stamp);
-        }
-        Body::Chunk(chunk) => {
-            writer.u8(CHUNK);
-            write_stream(writer, chunk.stream);
-            writer.u32(chunk.number);
-            write_records(writer, &chunk.records);
-            writer.option(chunk.last.as_ref(), write_configuration);
-        }
-        Body::ChunkAck { stream, next } => {
-            writer.u8(CHUNK_ACK);
-            write_stream(writer, *stream);
-            writer.u32(*next);
-        }
-        Body::Report(report) => {
-            writer.u8(if report.usage.is_some() { REPORT_WITH_USAGE } else { REPORT });
-            write_report(writer, report);
-            report.usage.iter().for_each(|usage| write_usage(writer, usage));
-        }
-        Body::Applied(position) => {
-            writer.u8(APPLIED);
-            write_position(writer, *position);
-        }
-        Body::Check { index, report } => {
-            writer.u8(CHECK);
-            writer.u64(*index);
-            check::codec::write_report(writer, *report);
-        }
+encodings! {
+    struct PeerMessage { group: GroupId, body: Body }
+    enum Body {
+        1 => Raft { message & stamp: StampedMessage },
+        2 => Chunk(chunk: ChunkWith<WithoutEpoch>) if false,
+        3 => ChunkAck { stream: Stream, next: u32 },
+        4 => Report(report: ReportWith<Omitted>) if report.usage.is_none(),
+        5 => Chunk(chunk: ChunkWith<Configuration>),
+        6 => Applied(position: LogPosition),
+        7 => Check { index: u64, report: check::Report },
+        8 => Report(report: ReportWith<Present<Usage>>),
     }
-}
-
-/// Reads a message.
-pub fn read_message(reader: &mut Reader) -> Result<PeerMessage> {
-    let group = GroupId(reader.u32()?);
-    let body = match reader.u8()? {
-        RAFT => {
-            let (message, stamp) = read_raft(reader)?;
-            Body::Raft { message, stamp }
-        }
-        CHUNK => Body::Chunk(read_chunk(reader, read_configuration)?),
-        CHUNK_WITHOUT_EPOCH => Body::Chunk(read_chunk(reader, read_configuration_without_epoch)?),
-        CHUNK_ACK => Body::ChunkAck { stream: read_stream(reader)?, next: reader.u32()? },
-        REPORT => Body::Report(read_report(reader)?),
-        REPORT_WITH_USAGE => {
-            let report = read_report(reader)?;
-            Body::Report(Report { usage: Some(read_usage(reader)?), ..report })
-        }
-        APPLIED => Body::Applied(read_position(reader)?),
-        CHECK => Body::Check { index: reader.u64()?, report: check::codec::read_report(reader)? },
-        id => return Err(reader.unknown(id)),
-    };
-    Ok(PeerMessage { group, body })
-}
-
-fn read_chunk(reader: &mut Reader, last: impl FnOnce(&mut Reader) -> Result<Configuration>) -> Result<Chunk> {
-    Ok(Chunk {
-        stream: read_stream(reader)?,
-        number: reader.u32()?,
-        records: read_records(reader)?,
-        last: reader.option(last)?,
-    })
-}
-
-fn write_stream(writer: &mut Writer, stream: Stream) {
-    writer.u64(stream.term);
-    write_position(writer, stream.position);
-    writer.u32(stream.attempt);
-}
-
-fn read_stream(reader: &mut Reader) -> Result<Stream> {
-    Ok(Stream { term: reader.u64()?, position: read_position(reader)?, attempt: reader.u32()? })
-}
-
-/// Writes records of a table.
-pub fn write_records(writer: &mut Writer, records: &[(Bytes, Bytes)]) {
-    writer.list(records, |writer, (key, value)| {
-        writer.bytes(key);
-        writer.bytes(value);
-    });
-}
-
-/// Reads records of a table.
-pub fn read_records(reader: &mut Reader) -> Result<Vec<(Bytes, Bytes)>> {
-    reader.list(|reader| Ok((reader.bytes()?, reader.bytes()?)))
-}
-
-/// Writes a log entry.
-pub fn write_entry(writer: &mut Writer, entry: &Entry) {
-    assert_eq!(entry.get_entry_type(), EntryType::EntryNormal, "configuration changes use normal entries");
-    writer.u8(0);
-    writer.u64(entry.term);
-    writer.u64(entry.index);
-    writer.bytes(&entry.data);
-}
-
-/// Reads a log entry.
-pub fn read_entry(reader: &mut Reader) -> Result<Entry> {
-    let mut entry = Entry::default();
-    match reader.u8()? {
-        0 => entry.set_entry_type(EntryType::EntryNormal),
-        id => return Err(reader.unknown(id)),
+    struct ChunkWith<C: Codec<Configuration>> for Chunk {
+        stream: Stream, number: u32, records: Vec<(Bytes, Bytes)>, last: Option<C>,
     }
-    entry.term = reader.u64()?;
-    entry.index = reader.u64()?;
-    entry.data = reader.bytes()?;
-    Ok(entry)
+    struct Stream { term: u64, position: LogPosition, attempt: u32 }
+}
+
+impl Codec for Entry {
+    fn write(writer: &mut Writer, entry: &Self) {
+        assert_eq!(entry.get_entry_type(), EntryType::EntryNormal, "configuration changes use normal entries");
+        writer.u8(0);
+        writer.u64(entry.term);
+        writer.u64(entry.index);
+        writer.bytes(&entry.data);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self> {
+        let mut entry = Entry::default();
+        match reader.u8()? {
+            0 => entry.set_entry_type(EntryType::EntryNormal),
+            id => return Err(reader.unknown(id)),
+        }
+        entry.term = reader.u64()?;
+        entry.index = reader.u64()?;
+        entry.data = reader.bytes()?;
+        Ok(entry)
+    }
 }
 
 /// The Raft messages that members exchange, with their stable ids. Snapshots go as chunks; proposals, read requests
@@ -263,29 +168,68 @@ pub fn is_sendable(kind: MessageType) -> bool {
     KINDS.iter().any(|(_, known)| *known == kind)
 }
 
-fn write_raft(writer: &mut Writer, message: &Message, stamp: u64) {
-    let kind = message.get_msg_type();
-    let id = KINDS.iter().find(|(_, known)| *known == kind).map(|(id, _)| *id);
-    writer.u8(id.expect("only sendable messages reach the codec"));
-    writer.u64(message.term);
-    let numbers = optional_numbers(message, stamp);
-    let mut present = 0u16;
-    for (bit, number) in numbers.iter().enumerate() {
-        present |= u16::from(*number != 0) << bit;
+/// A Raft message and its stamp, which share the bits of `present`.
+struct StampedMessage;
+
+impl JointCodec<Message, u64> for StampedMessage {
+    fn write_both(writer: &mut Writer, message: &Message, stamp: &u64) {
+        let kind = message.get_msg_type();
+        let id = KINDS.iter().find(|(_, known)| *known == kind).map(|(id, _)| *id);
+        writer.u8(id.expect("only sendable messages reach the codec"));
+        writer.u64(message.term);
+        let numbers = optional_numbers(message, *stamp);
+        let mut present = 0u16;
+        for (bit, number) in numbers.iter().enumerate() {
+            present |= u16::from(*number != 0) << bit;
+        }
+        let extras = [message.reject, !message.entries.is_empty(), !message.context.is_empty()];
+        for (bit, extra) in extras.into_iter().enumerate() {
+            present |= u16::from(extra) << (numbers.len() + bit);
+        }
+        writer.u16(present);
+        for number in numbers.into_iter().filter(|number| *number != 0) {
+            writer.u64(number);
+        }
+        if !message.entries.is_empty() {
+            writer.list(&message.entries, Entry::write);
+        }
+        if !message.context.is_empty() {
+            writer.bytes(&message.context);
+        }
     }
-    let extras = [message.reject, !message.entries.is_empty(), !message.context.is_empty()];
-    for (bit, extra) in extras.into_iter().enumerate() {
-        present |= u16::from(extra) << (numbers.len() + bit);
-    }
-    writer.u16(present);
-    for number in numbers.into_iter().filter(|number| *number != 0) {
-        writer.u64(number);
-    }
-    if !message.entries.is_empty() {
-        writer.list(&message.entries, write_entry);
-    }
-    if !message.context.is_empty() {
-        writer.bytes(&message.context);
+
+    fn read_both(reader: &mut Reader) -> Result<(Message, u64)> {
+        let mut message = Message::default();
+        let id = reader.u8()?;
+        let kind = KINDS.iter().find(|(known, _)| *known == id).map(|(_, kind)| *kind);
+        message.set_msg_type(kind.ok_or_else(|| reader.unknown(id))?);
+        message.term = reader.u64()?;
+        let present = reader.u16()?;
+        let mut numbers = [0u64; 8];
+        for (bit, number) in numbers.iter_mut().enumerate() {
+            if present & (1 << bit) != 0 {
+                *number = reader.u64()?;
+            }
+        }
+        let [log_term, index, commit, commit_term, request_snapshot, reject_hint, priority, stamp] = numbers;
+        message.log_term = log_term;
+        message.index = index;
+        message.commit = commit;
+        message.commit_term = commit_term;
+        message.request_snapshot = request_snapshot;
+        message.reject_hint = reject_hint;
+        message.priority = priority.cast_signed();
+        message.reject = present & (1 << 8) != 0;
+        if present & (1 << 9) != 0 {
+            message.entries = reader.list(Entry::read)?.into();
+        }
+        if present & (1 << 10) != 0 {
+            message.context = reader.bytes()?;
+        }
+        if present >> 11 != 0 {
+            return Err(reader.out_of_range());
+        }
+        Ok((message, stamp))
     }
 }
 
@@ -302,36 +246,6 @@ fn optional_numbers(message: &Message, stamp: u64) -> [u64; 8] {
     ]
 }
 
-fn read_raft(reader: &mut Reader) -> Result<(Message, u64)> {
-    let mut message = Message::default();
-    let id = reader.u8()?;
-    let kind = KINDS.iter().find(|(known, _)| *known == id).map(|(_, kind)| *kind);
-    message.set_msg_type(kind.ok_or_else(|| reader.unknown(id))?);
-    message.term = reader.u64()?;
-    let present = reader.u16()?;
-    let mut numbers = [0u64; 8];
-    for (bit, number) in numbers.iter_mut().enumerate() {
-        if present & (1 << bit) != 0 {
-            *number = reader.u64()?;
-        }
-    }
-    let [log_term, index, commit, commit_term, request_snapshot, reject_hint, priority, stamp] = numbers;
-    message.log_term = log_term;
-    message.index = index;
-    message.commit = commit;
-    message.commit_term = commit_term;
-    message.request_snapshot = request_snapshot;
-    message.reject_hint = reject_hint;
-    message.priority = priority.cast_signed();
-    message.reject = present & (1 << 8) != 0;
-    if present & (1 << 9) != 0 {
-        message.entries = reader.list(read_entry)?.into();
-    }
-    if present & (1 << 10) != 0 {
-        message.context = reader.bytes()?;
-    }
-    if present >> 11 != 0 {
-        return Err(reader.out_of_range());
-    }
-    Ok((message, stamp))
-}
+#[cfg(test)]
+#[path = "old/message.rs"]
+pub(crate) mod old;

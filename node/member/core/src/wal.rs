@@ -2,14 +2,10 @@
 
 use annulus_types::id::GroupId;
 use bytes::Bytes;
-use raft::eraftpb::HardState;
+use raft::eraftpb::{Entry, HardState};
 
-use crate::codec::{Reader, Result, Writer};
-use crate::group::{
-    read_configuration, read_configuration_without_epoch, read_position, read_tombstone, write_configuration,
-    write_position, write_tombstone,
-};
-use crate::message::{read_entry, read_records, write_entry, write_records};
+use crate::codec::{Codec, Omitted, Reader, Result, Writer, encodings};
+use crate::group::{Configuration, LogPosition, Tombstone, WithoutEpoch};
 use crate::recovery::Plan;
 use crate::replica::{GroupWrite, Installed, Rebased, Staged};
 
@@ -17,39 +13,35 @@ const INSTALLED: u8 = 1;
 /// Only from format level 4.
 const REBASED: u8 = 2;
 
+encodings! {
+    struct Staged { generation: u32, first: bool, records: Vec<(Bytes, Bytes)> }
+    struct Installed { generation: u32, position: LogPosition, configuration: Configuration }
+    struct InstalledVersion1 for Installed { generation: u32, position: LogPosition, configuration: WithoutEpoch }
+    struct Rebased { position: LogPosition, configuration: Configuration, plan: Option<Plan> }
+    struct HardState { term: u64, vote: u64, commit: u64, unknown_fields: Omitted, cached_size: Omitted }
+}
+
 /// Encodes the writes of a round.
 pub fn write_groups(writer: &mut Writer, groups: &[GroupWrite]) {
     writer.list(groups, |writer, write| {
         writer.u32(write.group.0);
-        writer.option(write.dropped, write_tombstone);
-        writer.list(&write.staged, |writer, staged| {
-            writer.u32(staged.generation);
-            writer.bool(staged.first);
-            write_records(writer, &staged.records);
-        });
+        writer.option(write.dropped.as_ref(), Tombstone::write);
+        writer.list(&write.staged, Staged::write);
         match (&write.installed, &write.rebased) {
             (None, None) => writer.u8(0),
             (Some(installed), None) => {
                 writer.u8(INSTALLED);
-                writer.u32(installed.generation);
-                write_position(writer, installed.position);
-                write_configuration(writer, &installed.configuration);
+                Installed::write(writer, installed);
             }
             (None, Some(rebased)) => {
                 writer.u8(REBASED);
-                write_position(writer, rebased.position);
-                write_configuration(writer, &rebased.configuration);
-                writer.option(rebased.plan.as_ref(), |writer, plan| plan.write(writer));
+                Rebased::write(writer, rebased);
             }
             (Some(_), Some(_)) => unreachable!("a paused replica installs no snapshot"),
         }
-        writer.option(write.log_start, write_position);
-        writer.option(write.hard_state.as_ref(), |writer, hard| {
-            writer.u64(hard.term);
-            writer.u64(hard.vote);
-            writer.u64(hard.commit);
-        });
-        writer.list(&write.entries, write_entry);
+        writer.option(write.log_start.as_ref(), LogPosition::write);
+        writer.option(write.hard_state.as_ref(), HardState::write);
+        writer.list(&write.entries, Entry::write);
     });
 }
 
@@ -66,30 +58,21 @@ pub fn read_groups(payload: Bytes, version: u8) -> Result<Vec<GroupWrite>> {
 
 fn read_group(reader: &mut Reader, version: u8) -> Result<GroupWrite> {
     let mut write = GroupWrite::new(GroupId(reader.u32()?));
-    write.dropped = if version == 1 { None } else { reader.option(read_tombstone)? };
-    write.staged = reader.list(|reader| {
-        Ok(Staged { generation: reader.u32()?, first: reader.bool()?, records: read_records(reader)? })
-    })?;
+    write.dropped = if version == 1 { None } else { reader.option(Tombstone::read)? };
+    write.staged = reader.list(Staged::read)?;
     match reader.u8()? {
         0 => {}
-        INSTALLED => {
-            let (generation, position) = (reader.u32()?, read_position(reader)?);
-            let configuration = match version {
-                1 => read_configuration_without_epoch(reader)?,
-                _ => read_configuration(reader)?,
-            };
-            write.installed = Some(Installed { generation, position, configuration });
-        }
-        REBASED => {
-            let (position, configuration) = (read_position(reader)?, read_configuration(reader)?);
-            write.rebased = Some(Box::new(Rebased { position, configuration, plan: reader.option(Plan::read)? }));
-        }
+        INSTALLED if version == 1 => write.installed = Some(InstalledVersion1::read(reader)?),
+        INSTALLED => write.installed = Some(Installed::read(reader)?),
+        REBASED => write.rebased = Some(Box::new(Rebased::read(reader)?)),
         _ => return Err(reader.out_of_range()),
     }
-    write.log_start = reader.option(read_position)?;
-    write.hard_state = reader.option(|reader| {
-        Ok(HardState { term: reader.u64()?, vote: reader.u64()?, commit: reader.u64()?, ..HardState::default() })
-    })?;
-    write.entries = reader.list(read_entry)?;
+    write.log_start = reader.option(LogPosition::read)?;
+    write.hard_state = reader.option(HardState::read)?;
+    write.entries = reader.list(Entry::read)?;
     Ok(write)
 }
+
+#[cfg(test)]
+#[path = "old/wal.rs"]
+pub(crate) mod old;

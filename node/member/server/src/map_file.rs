@@ -8,7 +8,7 @@
 
 use std::path::Path;
 
-use annulus_core::codec::{self, Reader, Writer};
+use annulus_core::codec::{self, Codec, Reader, Writer};
 use annulus_core::map::{Map, policy};
 use annulus_core::recovery::Phase;
 use annulus_storage::Disk;
@@ -75,7 +75,7 @@ pub fn read_phase(disk: &dyn Disk) -> Result<Phase, Error> {
 /// Stores the member's recovery phase durably.
 pub fn write_phase(disk: &dyn Disk, phase: Phase) -> Result<(), Error> {
     let mut writer = Writer::default();
-    phase.write(&mut writer);
+    Phase::write(&mut writer, &phase);
     RECOVERY.write(disk, &writer.finish())
 }
 

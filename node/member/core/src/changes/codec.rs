@@ -1,214 +1,74 @@
 //! Encoding of the requests for watches and their responses. They are sent between members, and never stored.
-//!
-//! ```text
-//! request  := 1 filter position max_bytes:u32 waiter:option<u64>
-//!           | 2 filter after:option<name> since:option<position> max_bytes:u32
-//!           | 3 name:u64 text:bytes | 4 name:u64
-//! response := 1 batch is_current:bool | 2 batch rest | 3 applied:u64 | 4 text:option<bytes>
-//! filter   := list<name is_exact:bool> values:bool
-//! batch    := list<position name effect> position
-//! effect   := 1 version:u64 value:bytes ttl_ms:option<u64> | 2 version:u64 is_expired:bool
-//!           | 3 list<token:u64 owner:bytes description:bytes is_shared:bool>
-//! rest     := 1 | 2 name | 3
-//! name     := is_lock:bool bytes
-//! position := index:u64 left:u32
-//! ```
 
 use std::sync::Arc;
 
+use annulus_types::id::MemberId;
 use annulus_types::lock::Mode;
+use bytes::Bytes;
 
 use crate::changes::change::{Change, Effect, Holder, Name, Position, Space};
 use crate::changes::filter::{Filter, Selector};
 use crate::changes::request::{Batch, ChangesQuery, CurrentQuery, Request, Response, Rest};
-use crate::codec::{Reader, Result, Writer, read_member};
+use crate::codec::{Codec, Reader, Result, Writer, encodings};
 
-/// Writes a request.
-pub fn write_request(writer: &mut Writer, request: &Request) {
-    match request {
-        Request::Changes(query) => {
-            writer.u8(1);
-            write_filter(writer, &query.filter);
-            write_position(writer, query.after);
-            writer.u32(query.max_bytes);
-            writer.option(query.waiter, |writer, member| writer.u64(member.get()));
-        }
-        Request::Current(query) => {
-            writer.u8(2);
-            write_filter(writer, &query.filter);
-            writer.option(query.after.as_ref(), write_name);
-            writer.option(query.since, write_position);
-            writer.u32(query.max_bytes);
-        }
-        Request::SaveBookmark { name, text } => {
-            writer.u8(3);
-            writer.u64(*name);
-            writer.bytes(text);
-        }
-        Request::ReadBookmark { name } => {
-            writer.u8(4);
-            writer.u64(*name);
-        }
+encodings! {
+    enum Request {
+        1 => Changes(query: ChangesQuery),
+        2 => Current(query: CurrentQuery),
+        3 => SaveBookmark { name: u64, text: Bytes },
+        4 => ReadBookmark { name: u64 },
+    }
+    struct ChangesQuery { filter: Arc<Filter>, after: Position, max_bytes: u32, waiter: Option<MemberId> }
+    struct CurrentQuery { filter: Arc<Filter>, after: Option<Name>, since: Option<Position>, max_bytes: u32 }
+    struct Selector { name: Name, is_exact: bool }
+    struct Position { index: u64, left: u32 }
+    struct Name { space: Space, bytes: Bytes }
+    enum Space {
+        0 => Keys,
+        1 => Locks,
+    }
+
+    enum Response {
+        1 => Changes { batch: Batch, is_current: bool },
+        2 => Current { batch: Batch, rest: Rest },
+        3 => Forgotten { applied: u64 },
+        4 => Bookmark(text: Option<Bytes>),
+    }
+    enum Rest {
+        1 => Nothing,
+        2 => After(name: Name),
+        3 => Unchanged,
+    }
+    struct Batch { changes: Vec<Change>, reached: Position }
+    struct Change { position: Position, name: Name, effect: Effect }
+    enum Effect {
+        1 => Put { version: u64, value: Bytes, ttl_ms: Option<u64> },
+        2 => Delete { version: u64, is_expired: bool },
+        3 => Holders(holders: Vec<Holder>),
+    }
+    struct Holder { token: u64, owner: Bytes, description: Bytes, mode: IsShared }
+    enum IsShared for Mode {
+        0 => Exclusive,
+        1 => Shared,
     }
 }
 
-/// Reads a request.
-pub fn read_request(reader: &mut Reader) -> Result<Request> {
-    Ok(match reader.u8()? {
-        1 => Request::Changes(ChangesQuery {
-            filter: read_filter(reader)?,
-            after: read_position(reader)?,
-            max_bytes: reader.u32()?,
-            waiter: reader.option(read_member)?,
-        }),
-        2 => Request::Current(CurrentQuery {
-            filter: read_filter(reader)?,
-            after: reader.option(read_name)?,
-            since: reader.option(read_position)?,
-            max_bytes: reader.u32()?,
-        }),
-        3 => Request::SaveBookmark { name: reader.u64()?, text: reader.bytes()? },
-        4 => Request::ReadBookmark { name: reader.u64()? },
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-/// Writes a response.
-pub fn write_response(writer: &mut Writer, response: &Response) {
-    match response {
-        Response::Changes { batch, is_current } => {
-            writer.u8(1);
-            write_batch(writer, batch);
-            writer.bool(*is_current);
-        }
-        Response::Current { batch, rest } => {
-            writer.u8(2);
-            write_batch(writer, batch);
-            match rest {
-                Rest::Nothing => writer.u8(1),
-                Rest::After(name) => {
-                    writer.u8(2);
-                    write_name(writer, name);
-                }
-                Rest::Unchanged => writer.u8(3),
-            }
-        }
-        Response::Forgotten { applied } => {
-            writer.u8(3);
-            writer.u64(*applied);
-        }
-        Response::Bookmark(text) => {
-            writer.u8(4);
-            writer.option(text.as_deref(), Writer::bytes);
-        }
+impl Codec for Filter {
+    fn write(writer: &mut Writer, filter: &Self) {
+        write_filter(writer, filter);
     }
-}
 
-/// Reads a response.
-pub fn read_response(reader: &mut Reader) -> Result<Response> {
-    Ok(match reader.u8()? {
-        1 => Response::Changes { batch: read_batch(reader)?, is_current: reader.bool()? },
-        2 => {
-            let batch = read_batch(reader)?;
-            let rest = match reader.u8()? {
-                1 => Rest::Nothing,
-                2 => Rest::After(read_name(reader)?),
-                3 => Rest::Unchanged,
-                id => return Err(reader.unknown(id)),
-            };
-            Response::Current { batch, rest }
-        }
-        3 => Response::Forgotten { applied: reader.u64()? },
-        4 => Response::Bookmark(reader.option(Reader::bytes)?),
-        id => return Err(reader.unknown(id)),
-    })
+    fn read(reader: &mut Reader) -> Result<Self> {
+        Ok(Self::new(reader.list(Selector::read)?, reader.bool()?))
+    }
 }
 
 /// Writes a filter.
 pub fn write_filter(writer: &mut Writer, filter: &Filter) {
-    writer.list(filter.selectors(), |writer, selector| {
-        write_name(writer, &selector.name);
-        writer.bool(selector.is_exact);
-    });
+    writer.list(filter.selectors(), Selector::write);
     writer.bool(filter.values);
 }
 
-fn read_filter(reader: &mut Reader) -> Result<Arc<Filter>> {
-    let selectors = reader.list(|reader| Ok(Selector { name: read_name(reader)?, is_exact: reader.bool()? }))?;
-    Ok(Arc::new(Filter::new(selectors, reader.bool()?)))
-}
-
-fn write_batch(writer: &mut Writer, batch: &Batch) {
-    writer.list(&batch.changes, |writer, change| {
-        write_position(writer, change.position);
-        write_name(writer, &change.name);
-        write_effect(writer, &change.effect);
-    });
-    write_position(writer, batch.reached);
-}
-
-fn read_batch(reader: &mut Reader) -> Result<Batch> {
-    let changes = reader.list(|reader| {
-        Ok(Change { position: read_position(reader)?, name: read_name(reader)?, effect: read_effect(reader)? })
-    })?;
-    Ok(Batch { changes, reached: read_position(reader)? })
-}
-
-fn write_effect(writer: &mut Writer, effect: &Effect) {
-    match effect {
-        Effect::Put { version, value, ttl_ms } => {
-            writer.u8(1);
-            writer.u64(*version);
-            writer.bytes(value);
-            writer.option(*ttl_ms, Writer::u64);
-        }
-        Effect::Delete { version, is_expired } => {
-            writer.u8(2);
-            writer.u64(*version);
-            writer.bool(*is_expired);
-        }
-        Effect::Holders(holders) => {
-            writer.u8(3);
-            writer.list(holders, |writer, holder| {
-                writer.u64(holder.token);
-                writer.bytes(&holder.owner);
-                writer.bytes(&holder.description);
-                writer.bool(holder.mode == Mode::Shared);
-            });
-        }
-    }
-}
-
-fn read_effect(reader: &mut Reader) -> Result<Effect> {
-    Ok(match reader.u8()? {
-        1 => Effect::Put { version: reader.u64()?, value: reader.bytes()?, ttl_ms: reader.option(Reader::u64)? },
-        2 => Effect::Delete { version: reader.u64()?, is_expired: reader.bool()? },
-        3 => Effect::Holders(reader.list(|reader| {
-            Ok(Holder {
-                token: reader.u64()?,
-                owner: reader.bytes()?,
-                description: reader.bytes()?,
-                mode: if reader.bool()? { Mode::Shared } else { Mode::Exclusive },
-            })
-        })?),
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-fn write_name(writer: &mut Writer, name: &Name) {
-    writer.bool(name.space == Space::Locks);
-    writer.bytes(&name.bytes);
-}
-
-fn read_name(reader: &mut Reader) -> Result<Name> {
-    Ok(Name { space: if reader.bool()? { Space::Locks } else { Space::Keys }, bytes: reader.bytes()? })
-}
-
-fn write_position(writer: &mut Writer, position: Position) {
-    writer.u64(position.index);
-    writer.u32(position.left);
-}
-
-fn read_position(reader: &mut Reader) -> Result<Position> {
-    Ok(Position { index: reader.u64()?, left: reader.u32()? })
-}
+#[cfg(test)]
+#[path = "../old/changes_codec.rs"]
+pub(crate) mod old;

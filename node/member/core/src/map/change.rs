@@ -4,11 +4,9 @@ use annulus_types::id::{GroupId, MemberId, PartitionId};
 use annulus_types::member::MAX_REPLICATION_FACTOR;
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer, read_member};
+use crate::codec::{Codec, Omitted, Reader, Result, Writer, encodings};
 use crate::group::Configure;
-use crate::map::codec::{
-    read_assignment, read_level, read_map_member, read_move, write_assignment, write_map_member, write_move,
-};
+use crate::map::codec::read_level;
 use crate::map::model::{Assignment, Map, Member, Move};
 use crate::map::policy;
 
@@ -139,104 +137,6 @@ impl Change {
     }
 }
 
-/// Writes a change, except its level and its replication factor.
-pub fn write_change(writer: &mut Writer, change: &Change) {
-    writer.u64(change.base);
-    writer.u64(change.at_ms);
-    write_reason(writer, &change.reason);
-    writer.u64(change.fence);
-    writer.option(change.members.as_ref(), |writer, members| writer.list(members, write_map_member));
-    writer.list(&change.assignments, |writer, (partition, assignment)| {
-        writer.u32(partition.0);
-        write_assignment(writer, assignment);
-    });
-    let ids = |writer: &mut Writer, ids: &Vec<MemberId>| writer.list(ids, |writer, id| writer.u64(id.get()));
-    writer.option(change.map_voters.as_ref(), ids);
-    writer.list(&change.targets, |writer, (partition, target)| {
-        writer.u32(partition.0);
-        writer.option(target.as_ref(), write_assignment);
-    });
-    writer.option(change.map_target.as_ref(), ids);
-    writer.list(&change.moves, |writer, (group, moving)| {
-        writer.u32(group.0);
-        writer.option(moving.as_ref(), write_move);
-    });
-}
-
-/// Reads a change; `level` or `replication_factor` precedes it in the entry.
-pub fn read_change(reader: &mut Reader, level: Option<u16>, replication_factor: Option<usize>) -> Result<Change> {
-    Ok(Change {
-        base: reader.u64()?,
-        at_ms: reader.u64()?,
-        reason: read_reason(reader)?,
-        fence: reader.u64()?,
-        level,
-        replication_factor,
-        members: reader.option(|reader| reader.list(read_map_member))?,
-        assignments: reader.list(|reader| Ok((PartitionId(reader.u32()?), read_assignment(reader)?)))?,
-        map_voters: reader.option(|reader| reader.list(read_member))?,
-        targets: reader.list(|reader| Ok((PartitionId(reader.u32()?), reader.option(read_assignment)?)))?,
-        map_target: reader.option(|reader| reader.list(read_member))?,
-        moves: reader.list(|reader| Ok((GroupId(reader.u32()?), reader.option(read_move)?)))?,
-    })
-}
-
-/// Writes a replication factor.
-pub fn write_factor(writer: &mut Writer, factor: usize) {
-    writer.u8(u8::try_from(factor).expect("it is at most MAX_REPLICATION_FACTOR"));
-}
-
-/// Reads a replication factor.
-pub fn read_factor(reader: &mut Reader) -> Result<usize> {
-    let factor = usize::from(reader.u8()?);
-    if (1..=MAX_REPLICATION_FACTOR).contains(&factor) { Ok(factor) } else { Err(reader.out_of_range()) }
-}
-
-/// Writes a reason.
-pub(super) fn write_reason(writer: &mut Writer, reason: &Reason) {
-    let mut text = |id: u8, message: &str| {
-        writer.u8(id);
-        writer.bytes(message.as_bytes());
-    };
-    match reason {
-        Reason::Bootstrap => writer.u8(1),
-        Reason::Members(message) => text(2, message),
-        Reason::Drain(message) => text(3, message),
-        Reason::Undrain(message) => text(4, message),
-        Reason::Remove(message) => text(5, message),
-        Reason::Balance(message) => text(8, message),
-        Reason::Moves { started, finished, cancelled, message } => {
-            text(6, message);
-            writer.u32(*started);
-            writer.u32(*finished);
-            writer.u32(*cancelled);
-        }
-        Reason::Level(level) => {
-            writer.u8(7);
-            writer.u16(*level);
-        }
-    }
-}
-
-/// Reads a reason.
-pub(super) fn read_reason(reader: &mut Reader) -> Result<Reason> {
-    Ok(match reader.u8()? {
-        1 => Reason::Bootstrap,
-        2 => Reason::Members(reader.text()?),
-        3 => Reason::Drain(reader.text()?),
-        4 => Reason::Undrain(reader.text()?),
-        5 => Reason::Remove(reader.text()?),
-        6 => {
-            let message = reader.text()?;
-            let (started, finished, cancelled) = (reader.u32()?, reader.u32()?, reader.u32()?);
-            Reason::Moves { started, finished, cancelled, message }
-        }
-        7 => Reason::Level(reader.u16()?),
-        8 => Reason::Balance(reader.text()?),
-        id => return Err(reader.unknown(id)),
-    })
-}
-
 /// The payload of an entry of the map group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
@@ -255,8 +155,38 @@ const VERSION_OF_LEVEL: u8 = 2;
 /// Version of all other entries, which all releases can read.
 const VERSION: u8 = 1;
 const CHANGE: u8 = 1;
-const CONFIGURE: u8 = 2;
-const POLICY: u8 = 3;
+
+encodings! {
+    enum EntryBody for Entry {
+        CHANGE => Change(change: Change),
+        2 => Configure(configure: Configure),
+        3 => Policy(replace: policy::Replace),
+    }
+    struct Change {
+        // These two follow the version of the entry.
+        level: Omitted, replication_factor: Omitted,
+        base: u64, at_ms: u64, reason: Reason, fence: u64, members: Option<Vec<Member>>,
+        assignments: Vec<(PartitionId, Assignment)>, map_voters: Option<Vec<MemberId>>,
+        targets: Vec<(PartitionId, Option<Assignment>)>, map_target: Option<Vec<MemberId>>,
+        moves: Vec<(GroupId, Option<Move>)>,
+    }
+    enum Reason {
+        1 => Bootstrap,
+        2 => Members(message: String),
+        3 => Drain(message: String),
+        4 => Undrain(message: String),
+        5 => Remove(message: String),
+        6 => Moves { message: String, started: u32, finished: u32, cancelled: u32 },
+        7 => Level(level: u16),
+        8 => Balance(message: String),
+    }
+    /// A replication factor.
+    pub(crate) convert Factor for usize {
+        u8,
+        |factor| &u8::try_from(*factor).expect("it is at most MAX_REPLICATION_FACTOR"),
+        |byte| Some(usize::from(byte)).filter(|factor| (1..=MAX_REPLICATION_FACTOR).contains(factor)),
+    }
+}
 
 impl Entry {
     /// Encodes `version:u8 kind:u8 body`, with `level:u16` after version 2 and `replication_factor:u8` after version 3.
@@ -269,25 +199,12 @@ impl Entry {
             }
             Self::Change(Change { level: None, replication_factor: Some(factor), .. }) => {
                 writer.u8(VERSION_OF_FACTOR);
-                write_factor(&mut writer, *factor);
+                Factor::write(&mut writer, factor);
             }
             Self::Change(Change { level: None, .. }) | Self::Configure(_) | Self::Policy(_) => writer.u8(VERSION),
             Self::Change(_) => unreachable!("no change raises the level and changes the replication factor"),
         }
-        match self {
-            Self::Change(change) => {
-                writer.u8(CHANGE);
-                write_change(&mut writer, change);
-            }
-            Self::Configure(configure) => {
-                writer.u8(CONFIGURE);
-                configure.write(&mut writer);
-            }
-            Self::Policy(replace) => {
-                writer.u8(POLICY);
-                replace.write(&mut writer);
-            }
-        }
+        EntryBody::write(&mut writer, self);
         writer.finish()
     }
 
@@ -296,13 +213,15 @@ impl Entry {
         let mut reader = Reader::new(bytes, "map entry");
         let version = reader.version(VERSION_OF_FACTOR)?;
         let level = (version == VERSION_OF_LEVEL).then(|| read_level(&mut reader)).transpose()?;
-        let factor = (version == VERSION_OF_FACTOR).then(|| read_factor(&mut reader)).transpose()?;
-        let entry = match reader.u8()? {
-            CHANGE => Self::Change(read_change(&mut reader, level, factor)?),
-            POLICY if version == VERSION => Self::Policy(policy::Replace::read(&mut reader)?),
-            CONFIGURE if version == VERSION => Self::Configure(Configure::read(&mut reader)?),
-            id => return Err(reader.unknown(id)),
-        };
+        let factor = (version == VERSION_OF_FACTOR).then(|| Factor::read(&mut reader)).transpose()?;
+        let kind = reader.peek()?;
+        if version != VERSION && kind != CHANGE {
+            return Err(reader.unknown(kind));
+        }
+        let mut entry = EntryBody::read(&mut reader)?;
+        if let Self::Change(change) = &mut entry {
+            (change.level, change.replication_factor) = (level, factor);
+        }
         reader.end()?;
         Ok(entry)
     }
@@ -338,6 +257,10 @@ impl Changed {
         changed
     }
 }
+
+#[cfg(test)]
+#[path = "../old/map_change.rs"]
+pub(crate) mod old;
 
 #[cfg(test)]
 mod tests {

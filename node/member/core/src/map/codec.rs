@@ -1,10 +1,10 @@
 //! Encoding of the map. `docs/storage.md` specifies the layout.
 
-use annulus_types::id::{ClusterId, GroupId, PartitionId};
+use annulus_types::id::{ClusterId, GroupId, MemberId, PartitionId};
 use annulus_types::member::MemberState;
 use bytes::Bytes;
 
-use crate::codec::{Error, Reader, Result, Writer, read_member};
+use crate::codec::{Codec, Error, Reader, Result, Writer, encodings};
 use crate::map::model::{Assignment, Map, Member, Move};
 
 /// Version of maps with a format level. Maps of level 0 have version 2, which older releases can read. Version 1 had no fence,
@@ -25,18 +25,18 @@ impl Map {
         writer.raw(&self.cluster.0);
         writer.u64(self.epoch);
         writer.u8(u8::try_from(self.replication_factor).expect("the replication factor was validated"));
-        writer.list(&self.members, write_map_member);
-        writer.list(&self.assignments, write_assignment);
-        writer.list(&self.map_voters, |writer, id| writer.u64(id.get()));
+        writer.list(&self.members, Member::write);
+        writer.list(&self.assignments, Assignment::write);
+        writer.list(&self.map_voters, MemberId::write);
         writer.u64(self.fence);
         writer.list(&self.targets.iter().collect::<Vec<_>>(), |writer, (partition, target)| {
             writer.u32(partition.0);
-            write_assignment(writer, target);
+            Assignment::write(writer, target);
         });
-        writer.list(&self.map_target, |writer, id| writer.u64(id.get()));
+        writer.list(&self.map_target, MemberId::write);
         writer.list(&self.moves.iter().collect::<Vec<_>>(), |writer, (group, moving)| {
             writer.u32(group.0);
-            write_move(writer, moving);
+            Move::write(writer, moving);
         });
         writer.finish()
     }
@@ -46,14 +46,13 @@ impl Map {
         let mut reader = Reader::new(bytes, "map");
         let version = reader.version(VERSION)?;
         let level = if version < VERSION { 0 } else { read_level(&mut reader)? };
-        let cluster = reader.raw(16)?;
         let mut map = Self {
-            cluster: ClusterId(cluster[..].try_into().map_err(|_| reader.out_of_range())?),
+            cluster: ClusterId::read(&mut reader)?,
             epoch: reader.u64()?,
             replication_factor: usize::from(reader.u8()?),
-            members: reader.list(read_map_member)?,
-            assignments: reader.list(read_assignment)?,
-            map_voters: reader.list(read_member)?,
+            members: reader.list(Member::read)?,
+            assignments: reader.list(Assignment::read)?,
+            map_voters: reader.list(MemberId::read)?,
             fence: 0,
             level,
             targets: Default::default(),
@@ -64,10 +63,10 @@ impl Map {
             map.map_target.clone_from(&map.map_voters);
         } else {
             map.fence = reader.u64()?;
-            let targets = reader.list(|reader| Ok((PartitionId(reader.u32()?), read_assignment(reader)?)))?;
+            let targets = reader.list(|reader| Ok((PartitionId(reader.u32()?), Assignment::read(reader)?)))?;
             map.targets = targets.into_iter().collect();
-            map.map_target = reader.list(read_member)?;
-            let moves = reader.list(|reader| Ok((GroupId(reader.u32()?), read_move(reader)?)))?;
+            map.map_target = reader.list(MemberId::read)?;
+            let moves = reader.list(|reader| Ok((GroupId(reader.u32()?), Move::read(reader)?)))?;
             map.moves = moves.into_iter().collect();
         }
         if map.broken_rule().is_some() {
@@ -87,63 +86,35 @@ pub(super) fn read_level(reader: &mut Reader) -> Result<u16> {
     }
 }
 
-pub(super) fn write_map_member(writer: &mut Writer, member: &Member) {
-    writer.u64(member.id.get());
-    for text in [&member.name, &member.zone, &member.client_address, &member.peer_address, &member.admin_address] {
-        writer.bytes(text.as_bytes());
+encodings! {
+    struct Member {
+        id: MemberId, name: String, zone: String, client_address: String, peer_address: String, admin_address: String,
+        weight: u32, state: MemberState,
     }
-    writer.u32(member.weight);
-    writer.u8(match member.state {
-        MemberState::Joining => 1,
-        MemberState::Active => 2,
-        MemberState::Leaving => 3,
-        MemberState::Draining => 4,
-    });
+    enum MemberState {
+        1 => Joining,
+        2 => Active,
+        3 => Leaving,
+        4 => Draining,
+    }
+    struct Assignment { replicas: Vec<MemberId>, leader: MemberId }
+    struct Move { add: Option<MemberId>, remove: Option<MemberId>, cancelled: bool, epoch: u64 }
 }
 
-pub(super) fn read_map_member(reader: &mut Reader) -> Result<Member> {
-    Ok(Member {
-        id: read_member(reader)?,
-        name: reader.text()?,
-        zone: reader.text()?,
-        client_address: reader.text()?,
-        peer_address: reader.text()?,
-        admin_address: reader.text()?,
-        weight: reader.u32()?,
-        state: match reader.u8()? {
-            1 => MemberState::Joining,
-            2 => MemberState::Active,
-            3 => MemberState::Leaving,
-            4 => MemberState::Draining,
-            id => return Err(reader.unknown(id)),
-        },
-    })
-}
+/// A map inside another value is a byte string.
+impl Codec for Map {
+    fn write(writer: &mut Writer, map: &Self) {
+        writer.bytes(&map.encode());
+    }
 
-pub(super) fn write_assignment(writer: &mut Writer, assignment: &Assignment) {
-    writer.list(&assignment.replicas, |writer, id| writer.u64(id.get()));
-    writer.u64(assignment.leader.get());
-}
-
-pub(super) fn read_assignment(reader: &mut Reader) -> Result<Assignment> {
-    Ok(Assignment { replicas: reader.list(read_member)?, leader: read_member(reader)? })
-}
-
-pub(super) fn write_move(writer: &mut Writer, moving: &Move) {
-    writer.option(moving.add, |writer, id| writer.u64(id.get()));
-    writer.option(moving.remove, |writer, id| writer.u64(id.get()));
-    writer.bool(moving.cancelled);
-    writer.u64(moving.epoch);
-}
-
-pub(super) fn read_move(reader: &mut Reader) -> Result<Move> {
-    Ok(Move {
-        add: reader.option(read_member)?,
-        remove: reader.option(read_member)?,
-        cancelled: reader.bool()?,
-        epoch: reader.u64()?,
-    })
+    fn read(reader: &mut Reader) -> Result<Self> {
+        Self::decode(reader.bytes()?)
+    }
 }
 
 /// The highest level that this release supports. It also supports all lower levels.
 pub const SUPPORTED: u16 = 15;
+
+#[cfg(test)]
+#[path = "../old/map_codec.rs"]
+pub(crate) mod old;

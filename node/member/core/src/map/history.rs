@@ -10,8 +10,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::codec::{Reader, Writer};
-use crate::map::change::{Change, Reason, read_reason, write_reason};
+use crate::codec::{Codec, Reader, Writer, encodings};
+use crate::map::change::{Change, Reason};
 use crate::map::model::Map;
 use crate::state::{State, TableId};
 use crate::{codec, state};
@@ -141,7 +141,7 @@ fn number(key: &[u8]) -> Option<u64> {
 fn encode(event: &Event, map: &Map) -> Bytes {
     let mut writer = Writer::with_capacity(128);
     writer.u8(VERSION);
-    write_event(&mut writer, event);
+    Event::write(&mut writer, event);
     writer.bytes(&map.encode());
     writer.finish()
 }
@@ -149,30 +149,18 @@ fn encode(event: &Event, map: &Map) -> Bytes {
 fn decode(bytes: Bytes) -> codec::Result<(Event, Bytes)> {
     let mut reader = Reader::new(bytes, "history event");
     reader.version(VERSION)?;
-    let read = (read_event(&mut reader)?, reader.bytes()?);
+    let read = (Event::read(&mut reader)?, reader.bytes()?);
     reader.end()?;
     Ok(read)
 }
 
-/// Writes an event.
-pub fn write_event(writer: &mut Writer, event: &Event) {
-    writer.u64(event.first_epoch);
-    writer.u64(event.epoch);
-    writer.u64(event.at_ms);
-    writer.u64(event.fence);
-    write_reason(writer, &event.reason);
+encodings! {
+    struct Event { first_epoch: u64, epoch: u64, at_ms: u64, fence: u64, reason: Reason }
 }
 
-/// Reads an event.
-pub fn read_event(reader: &mut Reader) -> codec::Result<Event> {
-    Ok(Event {
-        first_epoch: reader.u64()?,
-        epoch: reader.u64()?,
-        at_ms: reader.u64()?,
-        fence: reader.u64()?,
-        reason: read_reason(reader)?,
-    })
-}
+#[cfg(test)]
+#[path = "../old/map_history.rs"]
+pub(crate) mod old;
 
 #[cfg(test)]
 mod tests {

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
+use crate::codec::{Codec, Reader, Result, Writer, encodings};
 
 /// Format level from which a store can have a policy.
 pub const POLICY_LEVEL: u16 = 5;
@@ -75,7 +75,7 @@ impl Record {
     /// Encodes `format:u8 version:u64 document:bytes`.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(16 + self.document.len());
-        self.write(&mut writer);
+        Self::write(&mut writer, self);
         writer.finish()
     }
 
@@ -86,14 +86,16 @@ impl Record {
         reader.end()?;
         Ok(record)
     }
+}
 
-    pub(crate) fn write(&self, writer: &mut Writer) {
+impl Codec for Record {
+    fn write(writer: &mut Writer, record: &Self) {
         writer.u8(FORMAT);
-        writer.u64(self.stamp.version);
-        writer.bytes(&self.document);
+        writer.u64(record.stamp.version);
+        writer.bytes(&record.document);
     }
 
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self> {
+    fn read(reader: &mut Reader) -> Result<Self> {
         reader.version(FORMAT)?;
         Ok(Self::new(reader.u64()?, reader.bytes()?))
     }
@@ -113,39 +115,18 @@ impl Replace {
             Outcome::Conflict(version)
         }
     }
+}
 
-    pub(crate) fn write(&self, writer: &mut Writer) {
-        writer.option(self.fence, Writer::u64);
-        writer.u64(self.base);
-        self.record.write(writer);
-    }
-
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self> {
-        Ok(Self { fence: reader.option(Reader::u64)?, base: reader.u64()?, record: Record::read(reader)? })
+encodings! {
+    struct Stamp { version: u64, checksum: u32 }
+    struct Replace { fence: Option<u64>, base: u64, record: Record }
+    enum Outcome {
+        1 => Replaced,
+        2 => Conflict(version: u64),
+        3 => StaleFence(highest: u64),
     }
 }
 
-impl Outcome {
-    pub(crate) fn write(self, writer: &mut Writer) {
-        match self {
-            Self::Replaced => writer.u8(1),
-            Self::Conflict(version) => {
-                writer.u8(2);
-                writer.u64(version);
-            }
-            Self::StaleFence(highest) => {
-                writer.u8(3);
-                writer.u64(highest);
-            }
-        }
-    }
-
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self> {
-        match reader.u8()? {
-            1 => Ok(Self::Replaced),
-            2 => Ok(Self::Conflict(reader.u64()?)),
-            3 => Ok(Self::StaleFence(reader.u64()?)),
-            id => Err(reader.unknown(id)),
-        }
-    }
-}
+#[cfg(test)]
+#[path = "../old/map_policy.rs"]
+pub(crate) mod old;

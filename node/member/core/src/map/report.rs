@@ -10,8 +10,8 @@ use std::time::Duration;
 use annulus_types::id::{GroupId, MemberId};
 use annulus_types::member::MAX_PARTITIONS;
 
-use crate::codec::{Reader, Result, Writer, read_member};
-use crate::group::{Configuration, read_configuration, write_configuration};
+use crate::codec::{Codec, encodings};
+use crate::group::Configuration;
 use crate::map::model::Map;
 use crate::time::Instant;
 
@@ -226,56 +226,18 @@ impl Rate {
     }
 }
 
-/// Writes a report without its usage.
-pub fn write_report(writer: &mut Writer, report: &Report) {
-    writer.u64(report.epoch);
-    writer.list(&report.groups, |writer, group| {
-        writer.u32(group.group.0);
-        writer.u64(group.term);
-        write_configuration(writer, &group.configuration);
-        writer.list(&group.behind, |writer, id| writer.u64(id.get()));
-        writer.u64(group.bytes);
-        writer.option(group.sent, Writer::u64);
-    });
+encodings! {
+    pub(crate) struct ReportWith<U: Codec<Option<Usage>>> for Report { epoch: u64, groups: Vec<GroupReport>, usage: U }
+    struct GroupReport {
+        group: GroupId, term: u64, configuration: Configuration, behind: Vec<MemberId>, bytes: u64, sent: Option<u64>,
+    }
+    struct Usage { disk: Option<Disk>, keyspace_bytes: Vec<(GroupId, u64)> }
+    struct Disk { free_bytes: u64, total_bytes: u64 }
 }
 
-/// Reads a report without its usage.
-pub fn read_report(reader: &mut Reader) -> Result<Report> {
-    Ok(Report {
-        epoch: reader.u64()?,
-        groups: reader.list(|reader| {
-            Ok(GroupReport {
-                group: GroupId(reader.u32()?),
-                term: reader.u64()?,
-                configuration: read_configuration(reader)?,
-                behind: reader.list(read_member)?,
-                bytes: reader.u64()?,
-                sent: reader.option(Reader::u64)?,
-            })
-        })?,
-        usage: None,
-    })
-}
-
-/// Writes the usage of a report.
-pub fn write_usage(writer: &mut Writer, usage: &Usage) {
-    writer.option(usage.disk, |writer, disk| {
-        writer.u64(disk.free_bytes);
-        writer.u64(disk.total_bytes);
-    });
-    writer.list(&usage.keyspace_bytes, |writer, (group, bytes)| {
-        writer.u32(group.0);
-        writer.u64(*bytes);
-    });
-}
-
-/// Reads the usage of a report.
-pub fn read_usage(reader: &mut Reader) -> Result<Usage> {
-    Ok(Usage {
-        disk: reader.option(|reader| Ok(Disk { free_bytes: reader.u64()?, total_bytes: reader.u64()? }))?,
-        keyspace_bytes: reader.list(|reader| Ok((GroupId(reader.u32()?), reader.u64()?)))?,
-    })
-}
+#[cfg(test)]
+#[path = "../old/map_report.rs"]
+pub(crate) mod old;
 
 #[cfg(test)]
 mod tests {

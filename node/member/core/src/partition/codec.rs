@@ -1,335 +1,124 @@
 //! Encoding of partition requests and responses. Writes and outcomes are also stored (see `docs/storage.md`). Reads,
 //! scans, items and pages are only sent between members.
 
-use annulus_types::id::PartitionId;
 use annulus_types::key::{Consistency, Key, MAX_IDEMPOTENCY_KEY_BYTES, MAX_SCAN_KEYS, MAX_TTL_MS, MAX_VALUE_BYTES};
-use annulus_types::member::MAX_PARTITIONS;
-
+use annulus_types::lock;
 use annulus_types::record::{self, Record};
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
+use crate::codec::{Codec, JointCodec, Omitted, Reader, Result, Writer, encodings};
 use crate::partition::command::{
-    Change, Condition, EndedKey, Item, MergedPage, Outcome, Page, PreparedKey, Scan, TxnQuery, TxnReport, Write,
+    Change, Condition, EndedKey, Item, Many, MergedPage, Outcome, Page, PreparedKey, Scan, TxnQuery, TxnReport, Write,
 };
 use crate::partition::fence::Fence;
-use crate::partition::lock::codec::{read_name, write_name};
 
-/// Reads a key.
-pub fn read_key(reader: &mut Reader) -> Result<Key> {
-    let bytes = reader.bytes()?;
-    Key::new(bytes).map_err(|_| reader.out_of_range())
+encodings! {
+    convert Key { Bytes, |key| key.bytes(), |bytes| Key::new(bytes).ok() }
+    pub(super) check Value for Bytes { |value| value.len() <= MAX_VALUE_BYTES }
+    pub(super) check Ttl for u64 { |ttl_ms| (1..=MAX_TTL_MS).contains(&ttl_ms) }
+    pub(super) convert Records for Vec<Record> {
+        Bytes, |records| &record::encode(records), |bytes| record::decode(bytes).ok(),
+    }
+
+    pub(crate) struct WriteWith<F: Codec<Option<Fence>>> for Write {
+        fence: F, key: Key, condition: Condition, idempotency_key & age_ms: IdempotencyKey, change: Change,
+    }
+    struct Fence { lock: lock::Name, token: u64, is_held: bool }
+    enum Condition {
+        0 => Always,
+        1 => Exists,
+        2 => Absent,
+        3 => Version(version: u64),
+    }
+    enum Change {
+        1 => Put { ttl_ms: Option<Ttl>, value: Value },
+        2 => Delete,
+        3 => Update { value: Value },
+        4 => Touch { ttl_ms: Option<Ttl> },
+    }
+    enum Outcome {
+        1 => Written { version: u64, created: bool, ttl_ms: Omitted },
+        2 => Deleted,
+        3 => NotFound,
+        4 => ConditionFailed { current: Option<u64> },
+        5 => IdempotencyConflict,
+        6 => StaleFence { newest: Option<u64> },
+        7 => TooManyFences,
+        8 => Blocked,
+        9 => Forgotten,
+    }
+
+    enum Consistency {
+        1 => Linearizable,
+        2 => Quorum,
+        3 => Stale,
+    }
+    struct Item { version: u64, value: Bytes, ttl_ms: Omitted }
+    pub(crate) struct TimedItem for Item { version: u64, value: Bytes, ttl_ms: Option<u64> }
+    struct Many { items: Vec<Option<Item>>, deletions: u64 }
+
+    pub(crate) struct ScanWith<Q: Codec<Option<TxnQuery>>> for Scan {
+        txns: Q, prefix: Bytes, after: Option<Bytes>, limit: u32, values: bool
+        where (1..=MAX_SCAN_KEYS).contains(&limit)
+    }
+    struct TxnQuery { within_us: u64, after_index: Option<u64>, pause_us: u64 }
+    pub(crate) struct PageWith<I: Codec<Item>, R: Codec<Option<TxnReport>>> for Page {
+        items: Vec<(Bytes, I)>, more: bool, txns: R,
+    }
+    struct MergedPage { page: PageWith<TimedItem, Option<TxnReport>>, indexes: Vec<Option<u64>> }
+    struct TxnReport { index: u64, within_us: u64, ended: Vec<EndedKey>, prepared: Option<Vec<PreparedKey>> }
+    struct EndedKey { key: Bytes, age_us: u64, is_local: bool }
+    struct PreparedKey { key: Bytes, is_local: bool }
 }
 
 /// Encodes a [`Write`] without its fence.
-pub fn write_write(writer: &mut Writer, write: &Write) {
-    writer.bytes(write.key.bytes());
-    match write.condition {
-        Condition::Always => writer.u8(0),
-        Condition::Exists => writer.u8(1),
-        Condition::Absent => writer.u8(2),
-        Condition::Version(version) => {
-            writer.u8(3);
-            writer.u64(version);
-        }
-    }
-    match &write.idempotency_key {
-        None => writer.u8(0),
-        Some(key) if write.age_ms == 0 => {
-            writer.u8(1);
-            writer.bytes(key);
-        }
-        Some(key) => {
-            writer.u8(2);
-            writer.bytes(key);
-            writer.u64(write.age_ms);
-        }
-    }
-    match &write.change {
-        Change::Put { value, ttl_ms } => {
-            writer.u8(1);
-            writer.option(*ttl_ms, Writer::u64);
-            writer.bytes(value);
-        }
-        Change::Delete => writer.u8(2),
-        Change::Update { value } => {
-            writer.u8(3);
-            writer.bytes(value);
-        }
-        Change::Touch { ttl_ms } => {
-            writer.u8(4);
-            writer.option(*ttl_ms, Writer::u64);
-        }
-    }
+pub(super) fn write_write(writer: &mut Writer, write: &Write) {
+    WriteWith::<Omitted>::write(writer, write);
 }
 
-/// Writes a fence.
-pub fn write_fence(writer: &mut Writer, fence: &Fence) {
-    write_name(writer, &fence.lock);
-    writer.u64(fence.token);
-    writer.bool(fence.is_held);
-}
+/// An idempotency key and its age: `0 | 1 key:bytes | 2 key:bytes age_ms:u64`.
+struct IdempotencyKey;
 
-/// Reads a fence.
-pub fn read_fence(reader: &mut Reader) -> Result<Fence> {
-    Ok(Fence { lock: read_name(reader)?, token: reader.u64()?, is_held: reader.bool()? })
-}
-
-/// Encodes a fence, then the write.
-pub fn write_fenced(writer: &mut Writer, write: &Write, fence: &Fence) {
-    write_fence(writer, fence);
-    write_write(writer, write);
-}
-
-/// Reads a write and its fence.
-pub fn read_fenced(reader: &mut Reader) -> Result<Write> {
-    let fence = read_fence(reader)?;
-    Ok(Write { fence: Some(fence), ..read_write(reader)? })
-}
-
-/// Decodes a [`Write`] without a fence, and checks all limits.
-pub fn read_write(reader: &mut Reader) -> Result<Write> {
-    let key = read_key(reader)?;
-    let condition = match reader.u8()? {
-        0 => Condition::Always,
-        1 => Condition::Exists,
-        2 => Condition::Absent,
-        3 => Condition::Version(reader.u64()?),
-        id => return Err(reader.unknown(id)),
-    };
-    let (idempotency_key, age_ms) = match reader.u8()? {
-        0 => (None, 0),
-        1 => (Some(reader.bytes()?), 0),
-        2 => (Some(reader.bytes()?), reader.u64()?),
-        id => return Err(reader.unknown(id)),
-    };
-    if idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > MAX_IDEMPOTENCY_KEY_BYTES) {
-        return Err(reader.out_of_range());
-    }
-    let change = match reader.u8()? {
-        1 => {
-            let ttl_ms = read_ttl(reader)?;
-            Change::Put { value: read_value(reader)?, ttl_ms }
-        }
-        2 => Change::Delete,
-        3 => Change::Update { value: read_value(reader)? },
-        4 => Change::Touch { ttl_ms: read_ttl(reader)? },
-        id => return Err(reader.unknown(id)),
-    };
-    Ok(Write { key, condition, change, idempotency_key, age_ms, fence: None })
-}
-
-/// Reads the remaining time of a key, in milliseconds.
-pub fn read_ttl(reader: &mut Reader) -> Result<Option<u64>> {
-    let ttl_ms = reader.option(Reader::u64)?;
-    if ttl_ms.is_some_and(|ttl_ms| !(1..=MAX_TTL_MS).contains(&ttl_ms)) {
-        return Err(reader.out_of_range());
-    }
-    Ok(ttl_ms)
-}
-
-/// Reads a value.
-pub fn read_value(reader: &mut Reader) -> Result<Bytes> {
-    let value = reader.bytes()?;
-    if value.len() > MAX_VALUE_BYTES { Err(reader.out_of_range()) } else { Ok(value) }
-}
-
-/// Writes an outcome, without the remaining time of the key.
-pub fn write_outcome(writer: &mut Writer, outcome: Outcome) {
-    match outcome {
-        Outcome::Written { version, created, .. } => {
-            writer.u8(1);
-            writer.u64(version);
-            writer.bool(created);
-        }
-        Outcome::Deleted => writer.u8(2),
-        Outcome::NotFound => writer.u8(3),
-        Outcome::ConditionFailed { current } => {
-            writer.u8(4);
-            writer.option(current, Writer::u64);
-        }
-        Outcome::IdempotencyConflict => writer.u8(5),
-        Outcome::StaleFence { newest } => {
-            writer.u8(6);
-            writer.option(newest, Writer::u64);
-        }
-        Outcome::TooManyFences => writer.u8(7),
-        Outcome::Blocked => writer.u8(8),
-        Outcome::Forgotten => writer.u8(9),
-    }
-}
-
-/// Reads an outcome.
-pub fn read_outcome(reader: &mut Reader) -> Result<Outcome> {
-    Ok(match reader.u8()? {
-        1 => Outcome::Written { version: reader.u64()?, created: reader.bool()?, ttl_ms: None },
-        2 => Outcome::Deleted,
-        3 => Outcome::NotFound,
-        4 => Outcome::ConditionFailed { current: reader.option(Reader::u64)? },
-        5 => Outcome::IdempotencyConflict,
-        6 => Outcome::StaleFence { newest: reader.option(Reader::u64)? },
-        7 => Outcome::TooManyFences,
-        8 => Outcome::Blocked,
-        9 => Outcome::Forgotten,
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-/// Writes a key's value, without the remaining time of the key.
-pub fn write_item(writer: &mut Writer, item: &Item) {
-    writer.u64(item.version);
-    writer.bytes(&item.value);
-}
-
-/// Reads a key's value.
-pub fn read_item(reader: &mut Reader) -> Result<Item> {
-    Ok(Item { version: reader.u64()?, value: reader.bytes()?, ttl_ms: None })
-}
-
-/// Writes the consistency level of a read.
-pub fn write_consistency(writer: &mut Writer, consistency: Consistency) {
-    writer.u8(match consistency {
-        Consistency::Linearizable => 1,
-        Consistency::Quorum => 2,
-        Consistency::Stale => 3,
-    });
-}
-
-/// Reads the consistency level of a read.
-pub fn read_consistency(reader: &mut Reader) -> Result<Consistency> {
-    Ok(match reader.u8()? {
-        1 => Consistency::Linearizable,
-        2 => Consistency::Quorum,
-        3 => Consistency::Stale,
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-/// Writes a scan.
-pub fn write_scan(writer: &mut Writer, scan: &Scan) {
-    writer.bytes(&scan.prefix);
-    writer.option(scan.after.as_ref(), |writer, after| writer.bytes(after));
-    writer.u32(scan.limit);
-    writer.bool(scan.values);
-}
-
-/// Reads a scan.
-pub fn read_scan(reader: &mut Reader) -> Result<Scan> {
-    let scan = Scan {
-        prefix: reader.bytes()?,
-        after: reader.option(Reader::bytes)?,
-        limit: reader.u32()?,
-        values: reader.bool()?,
-        txns: None,
-    };
-    if scan.limit == 0 || scan.limit > MAX_SCAN_KEYS { Err(reader.out_of_range()) } else { Ok(scan) }
-}
-
-/// Writes a key's value with the remaining time of the key.
-pub fn write_timed_item(writer: &mut Writer, item: &Item) {
-    write_item(writer, item);
-    writer.option(item.ttl_ms, Writer::u64);
-}
-
-/// Reads a key's value with the remaining time of the key.
-pub fn read_timed_item(reader: &mut Reader) -> Result<Item> {
-    let item = read_item(reader)?;
-    Ok(Item { ttl_ms: reader.option(Reader::u64)?, ..item })
-}
-
-/// Writes a page of keys; `item` writes the value of each.
-pub fn write_page(writer: &mut Writer, page: &Page, item: fn(&mut Writer, &Item)) {
-    writer.list(&page.items, |writer, (key, value)| {
+impl JointCodec<Option<Bytes>, u64> for IdempotencyKey {
+    fn write_both(writer: &mut Writer, key: &Option<Bytes>, age_ms: &u64) {
+        let Some(key) = key else { return writer.u8(0) };
+        writer.u8(if *age_ms == 0 { 1 } else { 2 });
         writer.bytes(key);
-        item(writer, value);
-    });
-    writer.bool(page.more);
+        if *age_ms != 0 {
+            writer.u64(*age_ms);
+        }
+    }
+
+    fn read_both(reader: &mut Reader) -> Result<(Option<Bytes>, u64)> {
+        let (key, age_ms) = match reader.u8()? {
+            0 => return Ok((None, 0)),
+            1 => (reader.bytes()?, 0),
+            2 => (reader.bytes()?, reader.u64()?),
+            id => return Err(reader.unknown(id)),
+        };
+        let fits = (1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len());
+        if fits { Ok((Some(key), age_ms)) } else { Err(reader.out_of_range()) }
+    }
 }
 
-/// Writes the transaction query of a scan.
-pub fn write_txn_query(writer: &mut Writer, query: &TxnQuery) {
-    writer.u64(query.within_us);
-    writer.option(query.after_index, Writer::u64);
-    writer.u64(query.pause_us);
+/// An [`Outcome::Written`], then the remaining time of the key.
+pub(crate) struct TimedOutcome;
+
+impl Codec<Outcome> for TimedOutcome {
+    fn write(writer: &mut Writer, outcome: &Outcome) {
+        let Outcome::Written { ttl_ms: Some(ttl_ms), .. } = outcome else { unreachable!("the key has a TTL") };
+        Outcome::write(writer, outcome);
+        writer.u64(*ttl_ms);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Outcome> {
+        let Outcome::Written { version, created, .. } = Outcome::read(reader)? else {
+            return Err(reader.out_of_range());
+        };
+        Ok(Outcome::Written { version, created, ttl_ms: Some(reader.u64()?) })
+    }
 }
 
-/// Reads the transaction query of a scan.
-pub fn read_txn_query(reader: &mut Reader) -> Result<TxnQuery> {
-    Ok(TxnQuery { within_us: reader.u64()?, after_index: reader.option(Reader::u64)?, pause_us: reader.u64()? })
-}
-
-/// Writes the transaction report of a page.
-pub fn write_txn_report(writer: &mut Writer, report: &TxnReport) {
-    writer.u64(report.index);
-    writer.u64(report.within_us);
-    writer.list(&report.ended, |writer, EndedKey { key, age_us, is_local }| {
-        writer.bytes(key);
-        writer.u64(*age_us);
-        writer.bool(*is_local);
-    });
-    writer.option(report.prepared.as_ref(), |writer, prepared| {
-        writer.list(prepared, |writer, PreparedKey { key, is_local }| {
-            writer.bytes(key);
-            writer.bool(*is_local);
-        });
-    });
-}
-
-/// Reads the transaction report of a page.
-pub fn read_txn_report(reader: &mut Reader) -> Result<TxnReport> {
-    let ended =
-        |reader: &mut Reader| Ok(EndedKey { key: reader.bytes()?, age_us: reader.u64()?, is_local: reader.bool()? });
-    let prepared = |reader: &mut Reader| Ok(PreparedKey { key: reader.bytes()?, is_local: reader.bool()? });
-    Ok(TxnReport {
-        index: reader.u64()?,
-        within_us: reader.u64()?,
-        ended: reader.list(ended)?,
-        prepared: reader.option(|reader| reader.list(prepared))?,
-    })
-}
-
-/// Reads a page of keys; `item` reads the value of each.
-pub fn read_page(reader: &mut Reader, item: fn(&mut Reader) -> Result<Item>) -> Result<Page> {
-    let items = reader.list(|reader| Ok((reader.bytes()?, item(reader)?)))?;
-    Ok(Page { items, more: reader.bool()?, txns: None })
-}
-
-/// Writes a scan of several partitions, with its transaction query.
-pub fn write_scan_many(writer: &mut Writer, partitions: &[PartitionId], scan: &Scan) {
-    writer.list(partitions, |writer, partition| writer.u32(partition.0));
-    writer.option(scan.txns.as_ref(), write_txn_query);
-    write_scan(writer, scan);
-}
-
-/// Reads a scan of several partitions.
-pub fn read_scan_many(reader: &mut Reader) -> Result<(Vec<PartitionId>, Scan)> {
-    let partition = |reader: &mut Reader| match reader.u32()? {
-        number if number < MAX_PARTITIONS => Ok(PartitionId(number)),
-        _ => Err(reader.out_of_range()),
-    };
-    let (partitions, txns) = (reader.list(partition)?, reader.option(read_txn_query)?);
-    Ok((partitions, Scan { txns, ..read_scan(reader)? }))
-}
-
-/// Writes the reply to a scan of several partitions.
-pub fn write_merged_page(writer: &mut Writer, MergedPage { page, indexes }: &MergedPage) {
-    write_page(writer, page, write_timed_item);
-    writer.option(page.txns.as_ref(), write_txn_report);
-    writer.list(indexes, |writer, index| writer.option(*index, Writer::u64));
-}
-
-/// Reads the reply to a scan of several partitions.
-pub fn read_merged_page(reader: &mut Reader) -> Result<MergedPage> {
-    let (page, txns) = (read_page(reader, read_timed_item)?, reader.option(read_txn_report)?);
-    Ok(MergedPage { page: Page { txns, ..page }, indexes: reader.list(|reader| reader.option(Reader::u64))? })
-}
-
-/// Writes a list of records.
-pub fn write_records(writer: &mut Writer, records: &[Record]) {
-    writer.bytes(&record::encode(records));
-}
-
-/// Reads a list of records.
-pub fn read_records(reader: &mut Reader) -> Result<Vec<Record>> {
-    record::decode(reader.bytes()?).map_err(|_| reader.out_of_range())
-}
+#[cfg(test)]
+#[path = "../old/partition_codec.rs"]
+pub(crate) mod old;

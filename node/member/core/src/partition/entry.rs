@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
+use crate::codec::{Codec, Except, Omitted, Present, Reader, Result, Writer, encodings};
 use crate::group::Configure;
-use crate::partition::codec::{read_fenced, read_write, write_fenced, write_write};
+use crate::partition::codec::WriteWith;
 use crate::partition::command::{Change, Write};
+use crate::partition::fence::Fence;
 use crate::partition::{check, keyspace, lock, moment, restore, txn};
 
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
@@ -124,18 +125,39 @@ impl Command {
 const STEP_BYTES: usize = 56;
 
 const VERSION: u8 = 4;
-const WRITE: u8 = 1;
-const EXPIRE: u8 = 2;
-const CONFIGURE: u8 = 3;
-const FENCED_WRITE: u8 = 4;
-const LOCK: u8 = 5;
-const EXTEND_LEASES: u8 = 6;
-const TXN: u8 = 7;
-const MOMENT: u8 = 8;
-const RESTORE: u8 = 9;
-const CHECK: u8 = 10;
 const WITH_STEPS: u8 = 11;
-const KEYSPACE: u8 = 12;
+
+encodings! {
+    enum Command {
+        1 => Write(write: WriteWith<Omitted>) if write.fence.is_none(),
+        2 => Expire,
+        3 => Configure(configure: Configure),
+        4 => Write(write: WriteWith<Present<Fence>>),
+        5 => Lock(command: lock::Command),
+        6 => ExtendLeases,
+        7 => Txn(command: txn::Command),
+        8 => Moment(command: moment::Command),
+        9 => Restore(command: restore::Command),
+        10 => Check(command: check::Command),
+        WITH_STEPS => WithSteps(command: Box<BeforeSteps>, steps: Vec<txn::FinishStep>),
+        12 => Keyspace(name: keyspace::Name, command: keyspace::Command),
+    }
+}
+
+/// A command that shares its entry with finish steps.
+struct BeforeSteps;
+
+impl Codec<Command> for BeforeSteps {
+    fn write(writer: &mut Writer, command: &Command) {
+        assert!(command.can_take_steps(), "replicas can decode the entry");
+        Command::write(writer, command);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Command> {
+        let command = Except::<Command, WITH_STEPS>::read(reader)?;
+        if command.can_take_steps() { Ok(command) } else { Err(reader.out_of_range()) }
+    }
+}
 
 impl Entry {
     /// Encodes the entry in the version of its rules.
@@ -148,7 +170,7 @@ impl Entry {
             Rules::Fourth => 4,
         });
         writer.u64(self.clock_ms);
-        write_command(&mut writer, &self.command);
+        Command::write(&mut writer, &self.command);
         writer.finish()
     }
 
@@ -162,87 +184,12 @@ impl Entry {
             _ => Rules::Fourth,
         };
         let clock_ms = reader.u64()?;
-        let command = match reader.u8()? {
-            WITH_STEPS => {
-                let kind = reader.u8()?;
-                let command = read_command(&mut reader, kind)?;
-                if !command.can_take_steps() {
-                    return Err(reader.out_of_range());
-                }
-                Command::WithSteps(Box::new(command), reader.list(txn::codec::read_finish_step)?)
-            }
-            kind => read_command(&mut reader, kind)?,
-        };
+        let command = Command::read(&mut reader)?;
         reader.end()?;
         Ok(Self { clock_ms, rules, command })
     }
 }
 
-fn write_command(writer: &mut Writer, command: &Command) {
-    match command {
-        Command::Write(write) => match &write.fence {
-            None => {
-                writer.u8(WRITE);
-                write_write(writer, write);
-            }
-            Some(fence) => {
-                writer.u8(FENCED_WRITE);
-                write_fenced(writer, write, fence);
-            }
-        },
-        Command::Lock(command) => {
-            writer.u8(LOCK);
-            lock::codec::write_command(writer, command);
-        }
-        Command::Txn(command) => {
-            writer.u8(TXN);
-            txn::codec::write_command(writer, command);
-        }
-        Command::Moment(command) => {
-            writer.u8(MOMENT);
-            moment::codec::write_command(writer, command);
-        }
-        Command::Restore(command) => {
-            writer.u8(RESTORE);
-            restore::codec::write_command(writer, command);
-        }
-        Command::Check(command) => {
-            writer.u8(CHECK);
-            check::codec::write_command(writer, command);
-        }
-        Command::Keyspace(name, command) => {
-            writer.u8(KEYSPACE);
-            keyspace::codec::write_command(writer, name, command);
-        }
-        Command::ExtendLeases => writer.u8(EXTEND_LEASES),
-        Command::Expire => writer.u8(EXPIRE),
-        Command::Configure(configure) => {
-            writer.u8(CONFIGURE);
-            configure.write(writer);
-        }
-        Command::WithSteps(command, steps) => {
-            assert!(command.can_take_steps(), "replicas can decode the entry");
-            writer.u8(WITH_STEPS);
-            write_command(writer, command);
-            writer.list(steps, txn::codec::write_finish_step);
-        }
-    }
-}
-
-/// Reads a command without finish steps.
-fn read_command(reader: &mut Reader, kind: u8) -> Result<Command> {
-    Ok(match kind {
-        WRITE => Command::Write(read_write(reader)?),
-        FENCED_WRITE => Command::Write(read_fenced(reader)?),
-        LOCK => Command::Lock(lock::codec::read_command(reader)?),
-        TXN => Command::Txn(txn::codec::read_command(reader)?),
-        EXTEND_LEASES => Command::ExtendLeases,
-        EXPIRE => Command::Expire,
-        MOMENT => Command::Moment(moment::codec::read_command(reader)?),
-        RESTORE => Command::Restore(restore::codec::read_command(reader)?),
-        CHECK => Command::Check(check::codec::read_command(reader)?),
-        KEYSPACE => Command::Keyspace(keyspace::codec::read_name(reader)?, keyspace::codec::read_command(reader)?),
-        CONFIGURE => Command::Configure(Configure::read(reader)?),
-        id => return Err(reader.unknown(id)),
-    })
-}
+#[cfg(test)]
+#[path = "../old/partition_entry.rs"]
+pub(crate) mod old;

@@ -28,8 +28,7 @@
 use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::codec::{Reader, Result, Writer};
-use crate::partition::codec::{read_outcome, write_outcome};
+use crate::codec::{Reader, RecordFormat, Result, Writer, encodings};
 use crate::partition::command::{Item, Outcome};
 use crate::partition::tallies::Tallies;
 use crate::partition::txn;
@@ -262,27 +261,20 @@ impl Value {
     }
 }
 
+encodings! {
+    struct Idempotency { deadline_ms: u64, digest: [u8; 32], outcome: Outcome }
+    struct FenceRecord { token: u64, deadline_ms: u64 }
+}
+
 impl Idempotency {
+    const FORMAT: RecordFormat = RecordFormat { what: "idempotency record", version: VERSION, usual_bytes: 64 };
+
     pub(super) fn encode(&self) -> Bytes {
-        let mut writer = Writer::with_capacity(64);
-        writer.u8(VERSION);
-        writer.u64(self.deadline_ms);
-        writer.raw(&self.digest);
-        write_outcome(&mut writer, self.outcome);
-        writer.finish()
+        Self::FORMAT.encode(self)
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self> {
-        let mut reader = versioned(bytes, "idempotency record")?;
-        let deadline_ms = reader.u64()?;
-        let digest = reader.raw(32)?;
-        let record = Self {
-            deadline_ms,
-            digest: digest[..].try_into().map_err(|_| reader.out_of_range())?,
-            outcome: read_outcome(&mut reader)?,
-        };
-        reader.end()?;
-        Ok(record)
+        Self::FORMAT.decode(bytes)
     }
 }
 
@@ -295,19 +287,14 @@ pub(super) struct FenceRecord {
 }
 
 impl FenceRecord {
+    const FORMAT: RecordFormat = RecordFormat { what: "fence", version: VERSION, usual_bytes: 17 };
+
     pub(super) fn encode(self) -> Bytes {
-        let mut writer = Writer::with_capacity(17);
-        writer.u8(VERSION);
-        writer.u64(self.token);
-        writer.u64(self.deadline_ms);
-        writer.finish()
+        Self::FORMAT.encode(&self)
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self> {
-        let mut reader = versioned(bytes, "fence")?;
-        let record = Self { token: reader.u64()?, deadline_ms: reader.u64()? };
-        reader.end()?;
-        Ok(record)
+        Self::FORMAT.decode(bytes)
     }
 }
 
@@ -340,6 +327,10 @@ fn versioned(bytes: Bytes, what: &'static str) -> Result<Reader> {
     reader.version(VERSION)?;
     Ok(reader)
 }
+
+#[cfg(test)]
+#[path = "../old/partition_record.rs"]
+pub(crate) mod old;
 
 #[cfg(test)]
 mod tests {

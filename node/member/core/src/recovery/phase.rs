@@ -7,7 +7,7 @@
 
 use annulus_types::id::MemberId;
 
-use crate::codec::{self, Reader, Writer};
+use crate::codec::encodings;
 use crate::map::Map;
 
 /// Number of the last recovery before the map with this epoch; 0 if there was none.
@@ -70,26 +70,17 @@ impl Phase {
         let takes_part = matches!(self, Self::Paused(_)) && received.member(member).is_some();
         if number_of(received.epoch) > number_of(own.epoch) && !takes_part { Self::GivenUp } else { self }
     }
+}
 
-    /// Encodes the phase for the volume and for surveys.
-    pub fn write(self, writer: &mut Writer) {
-        match self {
-            Self::Normal => writer.u8(1),
-            Self::Paused(number) => {
-                writer.u8(2);
-                writer.u32(number);
-            }
-            Self::GivenUp => writer.u8(3),
-        }
-    }
-
-    /// Decodes the output of [`Self::write`].
-    pub fn read(reader: &mut Reader) -> codec::Result<Self> {
-        match reader.u8()? {
-            1 => Ok(Self::Normal),
-            2 => Ok(Self::Paused(reader.u32()?)),
-            3 => Ok(Self::GivenUp),
-            id => Err(reader.unknown(id)),
-        }
+// For the volume and for surveys.
+encodings! {
+    enum Phase {
+        1 => Normal,
+        2 => Paused(number: u32),
+        3 => GivenUp,
     }
 }
+
+#[cfg(test)]
+#[path = "../old/recovery_phase.rs"]
+pub(crate) mod old;

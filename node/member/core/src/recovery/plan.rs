@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use annulus_types::id::{GroupId, MemberId};
 
-use crate::codec::{self, Reader, Writer};
-use crate::group::{LogPosition, read_position, write_position};
+use crate::codec::encodings;
+use crate::group::LogPosition;
 use crate::map::command::retarget;
 use crate::map::{Assignment, MAX_MAP_VOTERS, Map, Member, MemberState};
 use crate::recovery::survey::{GroupCopy, Surveys};
@@ -113,20 +113,11 @@ impl Plan {
         let without = if lost.is_empty() { String::new() } else { format!(" without {}", lost.join(", ")) };
         Self { map: Arc::new(map), position, at_ms, message: format!("the store was recovered{without}") }
     }
+}
 
-    /// Encodes the plan for the WAL and for other members.
-    pub fn write(&self, writer: &mut Writer) {
-        writer.bytes(&self.map.encode());
-        write_position(writer, self.position);
-        writer.u64(self.at_ms);
-        writer.bytes(self.message.as_bytes());
-    }
-
-    /// Decodes a plan and validates its map.
-    pub fn read(reader: &mut Reader) -> codec::Result<Self> {
-        let map = Arc::new(Map::decode(reader.bytes()?)?);
-        Ok(Self { map, position: read_position(reader)?, at_ms: reader.u64()?, message: reader.text()? })
-    }
+// For the WAL and for other members.
+encodings! {
+    struct Plan { map: Arc<Map>, position: LogPosition, at_ms: u64, message: String }
 }
 
 /// Makes members that drain or leave active again while too few others can hold replicas.
@@ -145,3 +136,7 @@ fn keep_enough_members(map: &mut Map) {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "../old/recovery_plan.rs"]
+pub(crate) mod old;

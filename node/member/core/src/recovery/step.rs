@@ -3,10 +3,10 @@
 use annulus_types::id::MemberId;
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer, read_member};
+use crate::codec::{RecordFormat, Result, encodings};
 use crate::recovery::plan::Plan;
 
-const VERSION: u8 = 1;
+const FORMAT: RecordFormat = RecordFormat { what: "step of a recovery", version: 1, usual_bytes: 0 };
 
 /// One step of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,38 +27,27 @@ pub struct Request {
     pub step: Step,
 }
 
+encodings! {
+    struct Request { member: MemberId, step: Step }
+    enum Step {
+        1 => Survey,
+        2 => Pause(number: u32),
+        3 => Finish(plan: Plan),
+    }
+}
+
 impl Request {
     /// Encodes the request with a version byte.
     pub fn encode(&self) -> Bytes {
-        let mut writer = Writer::default();
-        writer.u8(VERSION);
-        writer.u64(self.member.get());
-        match &self.step {
-            Step::Survey => writer.u8(1),
-            Step::Pause(number) => {
-                writer.u8(2);
-                writer.u32(*number);
-            }
-            Step::Finish(plan) => {
-                writer.u8(3);
-                plan.write(&mut writer);
-            }
-        }
-        writer.finish()
+        FORMAT.encode(self)
     }
 
     /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: Bytes) -> Result<Self> {
-        let mut reader = Reader::new(bytes, "step of a recovery");
-        reader.version(VERSION)?;
-        let member = read_member(&mut reader)?;
-        let step = match reader.u8()? {
-            1 => Step::Survey,
-            2 => Step::Pause(reader.u32()?),
-            3 => Step::Finish(Plan::read(&mut reader)?),
-            id => return Err(reader.unknown(id)),
-        };
-        reader.end()?;
-        Ok(Self { member, step })
+        FORMAT.decode(bytes)
     }
 }
+
+#[cfg(test)]
+#[path = "../old/recovery_step.rs"]
+pub(crate) mod old;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use annulus_types::id::{GroupId, MemberId};
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer, read_member};
-use crate::group::{LogPosition, read_position, write_position};
+use crate::codec::{Codec, Omitted, Reader, Result, Writer, encodings};
+use crate::group::LogPosition;
 use crate::map::Map;
 use crate::recovery::phase::Phase;
 
@@ -42,23 +42,24 @@ pub struct GroupCopy {
     pub version_base: u64,
 }
 
+encodings! {
+    struct CopyWith<B: Codec<u64>> for GroupCopy {
+        last: LogPosition, voter_sets: Vec<Vec<MemberId>>, age_ms: Option<u64>, bytes: u64, version_base: B,
+    }
+}
+
 impl Survey {
     /// Encodes the survey with a version byte.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::default();
         let is_restored = self.copies.values().any(|copy| copy.version_base > 0);
         writer.u8(if is_restored { VERSION } else { 1 });
-        self.phase.write(&mut writer);
-        writer.bytes(&self.map.encode());
+        Phase::write(&mut writer, &self.phase);
+        Map::write(&mut writer, &self.map);
+        let write_copy = if is_restored { CopyWith::<u64>::write } else { CopyWith::<Omitted>::write };
         writer.list(&self.copies.iter().collect::<Vec<_>>(), |writer, (group, copy)| {
             writer.u32(group.0);
-            write_position(writer, copy.last);
-            writer.list(&copy.voter_sets, |writer, voters| writer.list(voters, |writer, id| writer.u64(id.get())));
-            writer.option(copy.age_ms, Writer::u64);
-            writer.u64(copy.bytes);
-            if is_restored {
-                writer.u64(copy.version_base);
-            }
+            write_copy(writer, copy);
         });
         writer.finish()
     }
@@ -67,15 +68,14 @@ impl Survey {
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "survey");
         let is_restored = reader.version(VERSION)? > 1;
-        let (phase, map) = (Phase::read(&mut reader)?, Map::decode(reader.bytes()?)?);
-        let copies = reader.list(|reader| {
-            let (group, last) = (GroupId(reader.u32()?), read_position(reader)?);
-            let voter_sets = reader.list(|reader| reader.list(read_member))?;
-            let (age_ms, bytes) = (reader.option(Reader::u64)?, reader.u64()?);
-            let version_base = if is_restored { reader.u64()? } else { 0 };
-            Ok((group, GroupCopy { last, voter_sets, age_ms, bytes, version_base }))
-        })?;
+        let (phase, map) = (Phase::read(&mut reader)?, Map::read(&mut reader)?);
+        let read_copy = if is_restored { CopyWith::<u64>::read } else { CopyWith::<Omitted>::read };
+        let copies = reader.list(|reader| Ok((GroupId::read(reader)?, read_copy(reader)?)))?;
         reader.end()?;
         Ok(Self { phase, map, copies: copies.into_iter().collect() })
     }
 }
+
+#[cfg(test)]
+#[path = "../old/recovery_survey.rs"]
+pub(crate) mod old;

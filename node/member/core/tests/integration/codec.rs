@@ -2,17 +2,15 @@
 //!
 //! `ANNULUS_CODEC_CASES` sets the number of cases per property (default 256).
 
-use annulus_core::codec::{Error, Reader, Writer};
+use annulus_core::codec::{Codec, Error, Reader, Writer};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, MAX_PAYLOAD_BYTES, read_header, read_payload};
-use annulus_core::group::{write_conf_state, write_position};
 use annulus_core::id::GroupId;
 use annulus_core::lane::{LogPosition, Operation, Reply};
 use annulus_core::map::change::Entry as MapEntry;
 use annulus_core::map::{Map, RECORD_KEY, machine::Machine};
-use annulus_core::message::{Body, Chunk, PeerMessage, Stream, read_message, write_records};
+use annulus_core::message::{Body, Chunk, PeerMessage, Stream};
 use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, keyspace};
 use annulus_core::replica::{Configuration, GroupRecord};
-use annulus_core::request::codec::{read_operation, read_reply, write_operation, write_reply};
 use annulus_core::state::{MemoryState, State, TableId};
 use annulus_core::wal::{self, read_groups, write_groups};
 use bytes::Bytes;
@@ -38,8 +36,8 @@ fn read_everything(bytes: &Bytes) {
         let _ = read_groups(bytes.clone(), version);
     }
     let _ = Entry::decode(bytes.clone());
-    let _ = read_operation(&mut Reader::new(bytes.clone(), "operation"));
-    let _ = read_reply(&mut Reader::new(bytes.clone(), "reply"));
+    let _ = Operation::read(&mut Reader::new(bytes.clone(), "operation"));
+    let _ = Reply::read(&mut Reader::new(bytes.clone(), "reply"));
     let _ = MapEntry::decode(bytes.clone());
     read_map_group(bytes);
     let _ = GroupRecord::decode(bytes.clone());
@@ -130,12 +128,12 @@ proptest! {
         change: u8,
     ) {
         let (mut request, mut response) = (Writer::default(), Writer::default());
-        write_operation(&mut request, &operation);
-        write_reply(&mut response, &reply);
+        Operation::write(&mut request, &operation);
+        Reply::write(&mut response, &reply);
         let (request, response) = (request.finish(), response.finish());
         let mut reader = Reader::new([&request[..], &response[..]].concat().into(), "request and reply");
-        prop_assert_eq!(read_operation(&mut reader), Ok(operation));
-        prop_assert_eq!(read_reply(&mut reader), Ok(reply));
+        prop_assert_eq!(Operation::read(&mut reader), Ok(operation));
+        prop_assert_eq!(Reply::read(&mut reader), Ok(reply));
         prop_assert_eq!(reader.end(), Ok(()));
         [request, response].iter().flat_map(|bytes| damaged(bytes, place, change)).for_each(|it| read_everything(&it));
     }
@@ -287,14 +285,14 @@ fn a_chunk_without_an_epoch_is_still_read() {
     writer.u32(7);
     writer.u8(2);
     writer.u64(stream.term);
-    write_position(&mut writer, stream.position);
+    LogPosition::write(&mut writer, &stream.position);
     writer.u32(stream.attempt);
     writer.u32(5);
-    write_records(&mut writer, &records);
-    writer.option(Some(&state), write_conf_state);
+    Vec::<(Bytes, Bytes)>::write(&mut writer, &records);
+    writer.option(Some(&state), ConfState::write);
     let mut reader = Reader::new(writer.finish(), "message");
     let last = Some(Configuration { state, epoch: 0 });
     let chunk = Chunk { stream, number: 5, records, last };
-    assert_eq!(read_message(&mut reader), Ok(PeerMessage { group: GroupId(7), body: Body::Chunk(chunk) }));
+    assert_eq!(PeerMessage::read(&mut reader), Ok(PeerMessage { group: GroupId(7), body: Body::Chunk(chunk) }));
     assert_eq!(reader.end(), Ok(()));
 }

@@ -1,7 +1,7 @@
 //! Data written by earlier builds is still readable. `../fixtures/` has one value in each old format, written by that
 //! build. `docs/storage.md` describes the formats. The fixtures of `annulus-storage` contain whole volumes.
 
-use annulus_core::codec::{Reader, Writer};
+use annulus_core::codec::{Codec, Reader, Writer};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Item, Ticket};
 use annulus_core::id::{ClusterId, GroupId, MemberId, MomentId};
 use annulus_core::lane::{LogPosition, Reply, UnknownCause};
@@ -11,7 +11,6 @@ use annulus_core::map::{Map, Member, MemberState};
 use annulus_core::partition::{self, Change, Condition, Item as Value, Key, Outcome, Page, Partition, Write};
 use annulus_core::partition::{check, moment, restore, txn};
 use annulus_core::replica::{Configuration, GroupRecord};
-use annulus_core::request::codec::{read_reply, write_reply};
 use annulus_core::state::{MemoryState, State, TableId};
 use annulus_types::record::{Content, Record};
 use annulus_types::tally::Tally;
@@ -145,11 +144,11 @@ fn members_below_format_level_2_receive_no_remaining_times() {
     ] {
         let encode = |level| {
             let mut writer = Writer::default();
-            write_reply(&mut writer, &reply.clone().for_level(|| level));
+            Reply::write(&mut writer, &reply.clone().for_level(|| level));
             writer.finish()
         };
         assert_eq!(encode(1), known, "the only form that releases of level 1 know");
-        assert_eq!(read_reply(&mut Reader::new(encode(2), "reply")), Ok(reply.clone()));
+        assert_eq!(Reply::read(&mut Reader::new(encode(2), "reply")), Ok(reply.clone()));
     }
 }
 
@@ -308,12 +307,11 @@ fn the_tallies_of_a_partition_and_of_a_moment_are_read() {
 #[test]
 fn an_outcome_with_failed_conditions_is_read() {
     let fixture = include_bytes!("../fixtures/outcome-failed-conditions");
-    let outcome =
-        txn::codec::read_outcome(&mut Reader::new(Bytes::from_static(fixture), "fixture")).expect("an outcome");
+    let outcome = txn::Outcome::read(&mut Reader::new(Bytes::from_static(fixture), "fixture")).expect("an outcome");
     assert_eq!(outcome, txn::Outcome::ConditionFailed(txn::FailedConditions([0b101, 1 << 63])));
     for (level, bytes) in [(10, &fixture[..]), (9, &[3])] {
         let mut writer = Writer::default();
-        txn::codec::write_outcome(&mut writer, &outcome.clone().at_level(level));
+        txn::Outcome::write(&mut writer, &outcome.clone().at_level(level));
         assert_eq!(writer.finish(), bytes);
     }
 }

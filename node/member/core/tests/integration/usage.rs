@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_core::codec::{Reader, Writer};
+use annulus_core::codec::{Codec, Reader, Writer};
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::txn::{Id, Name, Resource};
@@ -11,7 +11,6 @@ use annulus_core::partition::usage::{
 };
 use annulus_core::partition::{Change, Command, Condition, Entry, Key, Partition, Rules, Write};
 use annulus_core::phases::Phases;
-use annulus_core::request::codec::{read_operation, read_reply, write_operation, write_reply};
 use annulus_core::state::{MemoryState, TableId};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -220,19 +219,19 @@ fn requests_and_replies_keep_their_encoding() {
         Reply::Slow(Phases { holds_us: 1, disk_us: 2, consensus_us: 3 }, Box::new(Reply::Get(None))),
     ];
     let (operations, mut writer) = (requests.map(Operation::Usage), Writer::with_capacity(256));
-    operations.iter().for_each(|operation| write_operation(&mut writer, operation));
-    replies.iter().for_each(|reply| write_reply(&mut writer, reply));
+    operations.iter().for_each(|operation| Operation::write(&mut writer, operation));
+    replies.iter().for_each(|reply| Reply::write(&mut writer, reply));
     let stored = Bytes::from_static(include_bytes!("../fixtures/usage-messages"));
 
     assert_eq!(writer.finish(), stored);
     let mut reader = Reader::new(stored, "fixture");
-    assert_eq!([(); 3].map(|()| read_operation(&mut reader).unwrap()), operations);
-    assert_eq!([(); 4].map(|()| read_reply(&mut reader).unwrap()), replies);
+    assert_eq!([(); 3].map(|()| Operation::read(&mut reader).unwrap()), operations);
+    assert_eq!([(); 4].map(|()| Reply::read(&mut reader).unwrap()), replies);
 }
 
 #[test]
 fn a_slow_reply_inside_a_slow_reply_is_rejected() {
     let (slow, mut writer) = (|reply| Reply::Slow(Phases::default(), Box::new(reply)), Writer::with_capacity(64));
-    write_reply(&mut writer, &slow(slow(Reply::Get(None))));
-    assert!(read_reply(&mut Reader::new(writer.finish(), "reply")).is_err());
+    Reply::write(&mut writer, &slow(slow(Reply::Get(None))));
+    assert!(Reply::read(&mut Reader::new(writer.finish(), "reply")).is_err());
 }

@@ -23,8 +23,7 @@ use annulus_types::id::MomentId;
 use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::codec::{Error, Result, Writer};
-use crate::partition::keyspace::codec::write_head;
+use crate::codec::{Codec, Error, Result, Writer};
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
 use crate::partition::moment::keyspace_content_key;
 
@@ -143,7 +142,7 @@ pub(super) fn tally_of(key: &[u8], head: &Head, value: &[u8]) -> Tally {
 
 pub(super) fn encode_head(head: &Head) -> Bytes {
     let mut writer = Writer::with_capacity(HEAD_BYTES);
-    write_head(&mut writer, head);
+    Head::write(&mut writer, head);
     writer.finish()
 }
 
@@ -162,7 +161,7 @@ pub(super) fn take_head(record: &mut &[u8]) -> Result<Head> {
 impl Current {
     pub(super) fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(HEAD_BYTES + 8);
-        write_head(&mut writer, &self.head);
+        Head::write(&mut writer, &self.head);
         writer.u64(self.hash);
         writer.finish()
     }
@@ -175,8 +174,8 @@ impl Current {
 impl<'a> Change<'a> {
     pub(super) fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(2 * HEAD_BYTES + 4 + self.key.len() + self.value.len());
-        write_head(&mut writer, &self.head);
-        write_head(&mut writer, &self.previous);
+        Head::write(&mut writer, &self.head);
+        Head::write(&mut writer, &self.previous);
         writer.bytes(self.key);
         writer.raw(self.value);
         writer.finish()

@@ -7,18 +7,13 @@ use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
-use crate::codec::{Reader, Result, Writer};
-use crate::partition::keyspace::codec::{
-    read_lease, read_mode, read_name, read_position, read_settings, write_lease, write_mode, write_position,
-    write_settings,
-};
+use crate::codec::{RecordFormat, Result, encodings};
 use crate::partition::keyspace::model::{LeaseId, Position};
 use crate::partition::keyspace::record::OVERHEAD_BYTES;
 use crate::partition::keyspace::request::LoadMode;
 use crate::partition::keyspace::response::{Header, Status};
-use crate::partition::tallies::{read_tally, write_tally};
 
-const VERSION: u8 = 1;
+const RECORD: RecordFormat = RecordFormat { what: "keyspace", version: 1, usual_bytes: 384 };
 
 /// The record of a keyspace. All times are on the partition clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -178,116 +173,33 @@ impl Keyspace {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let mut writer = Writer::with_capacity(384);
-        writer.u8(VERSION);
-        writer.u64(self.id);
-        writer.bytes(self.name.bytes());
-        match &self.stage {
-            Stage::Active => writer.u8(1),
-            Stage::Removed(from) => {
-                writer.u8(2);
-                writer.bytes(from);
-            }
-            Stage::Loading(Loading { restore, mode, step, rows, deadline_ms }) => {
-                writer.u8(3);
-                write_mode(&mut writer, *mode);
-                for number in [restore, step, rows, deadline_ms] {
-                    writer.u64(*number);
-                }
-            }
-        }
-        write_settings(&mut writer, self.settings);
-        for number in [self.revision, self.compacted, self.floor] {
-            writer.u64(number);
-        }
-        writer.option(self.next_floor.as_ref(), write_sample);
-        write_position(&mut writer, self.swept);
-        writer.list(&self.samples, write_sample);
-        writer.u64(self.sampled_ms);
-        write_tally(&mut writer, self.tally);
-        for number in [self.leases, self.bytes, self.history_bytes, self.next_lease_ms] {
-            writer.u64(number);
-        }
-        writer.option(self.unfinished.as_ref(), |writer, unfinished| {
-            write_position(writer, unfinished.next);
-            writer.bytes(&unfinished.from);
-            write_lease(writer, unfinished.lease);
-            write_tally(writer, unfinished.tally_before);
-        });
-        write_tally(&mut writer, self.lease_tally);
-        writer.u64(self.restored_ms);
-        writer.list(&self.captures, write_capture);
-        writer.finish()
+        RECORD.encode(self)
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self> {
-        let mut reader = Reader::new(bytes, "keyspace");
-        reader.version(VERSION)?;
-        let keyspace = Self {
-            id: reader.u64()?,
-            name: read_name(&mut reader)?,
-            stage: match reader.u8()? {
-                1 => Stage::Active,
-                2 => Stage::Removed(reader.bytes()?),
-                3 => Stage::Loading(Loading {
-                    mode: read_mode(&mut reader)?,
-                    restore: reader.u64()?,
-                    step: reader.u64()?,
-                    rows: reader.u64()?,
-                    deadline_ms: reader.u64()?,
-                }),
-                id => return Err(reader.unknown(id)),
-            },
-            settings: read_settings(&mut reader)?,
-            revision: reader.u64()?,
-            compacted: reader.u64()?,
-            floor: reader.u64()?,
-            next_floor: reader.option(read_sample)?,
-            swept: read_position(&mut reader)?,
-            samples: reader.list(read_sample)?,
-            sampled_ms: reader.u64()?,
-            tally: read_tally(&mut reader)?,
-            leases: reader.u64()?,
-            bytes: reader.u64()?,
-            history_bytes: reader.u64()?,
-            next_lease_ms: reader.u64()?,
-            unfinished: reader.option(|reader| {
-                let (next, from) = (read_position(reader)?, reader.bytes()?);
-                Ok(Unfinished { next, from, lease: read_lease(reader)?, tally_before: read_tally(reader)? })
-            })?,
-            lease_tally: read_tally(&mut reader)?,
-            restored_ms: reader.u64()?,
-            captures: reader.list(read_capture)?,
-        };
-        reader.end()?;
-        Ok(keyspace)
+        RECORD.decode(bytes)
     }
 }
 
-fn write_sample(writer: &mut Writer, sample: &Sample) {
-    writer.u64(sample.revision);
-    writer.u64(sample.clock_ms);
+encodings! {
+    struct Keyspace {
+        id: u64, name: Name, stage: Stage, settings: Settings, revision: u64, compacted: u64, floor: u64,
+        next_floor: Option<Sample>, swept: Position, samples: Vec<Sample>, sampled_ms: u64, tally: Tally, leases: u64,
+        bytes: u64, history_bytes: u64, next_lease_ms: u64, unfinished: Option<Unfinished>, lease_tally: Tally,
+        restored_ms: u64, captures: Vec<Capture>,
+    }
+    enum Stage {
+        1 => Active,
+        2 => Removed(from: Bytes),
+        3 => Loading(loading: Loading),
+    }
+    struct Loading { mode: LoadMode, restore: u64, step: u64, rows: u64, deadline_ms: u64 }
+    struct Sample { revision: u64, clock_ms: u64 }
+    struct Unfinished { next: Position, from: Bytes, lease: LeaseId, tally_before: Tally }
+    struct Capture { moment: MomentId, summary: Option<Summary> }
+    struct Summary { settings: Settings, revision: u64, keys: u64, bytes: u64, tally: Tally }
 }
 
-fn read_sample(reader: &mut Reader) -> Result<Sample> {
-    Ok(Sample { revision: reader.u64()?, clock_ms: reader.u64()? })
-}
-
-fn write_capture(writer: &mut Writer, capture: &Capture) {
-    writer.u64(capture.moment.0);
-    writer.option(capture.summary, |writer, Summary { settings, revision, keys, bytes, tally }| {
-        write_settings(writer, settings);
-        for number in [revision, keys, bytes] {
-            writer.u64(number);
-        }
-        write_tally(writer, tally);
-    });
-}
-
-fn read_capture(reader: &mut Reader) -> Result<Capture> {
-    let summary = |reader: &mut Reader| {
-        let (settings, revision) = (read_settings(reader)?, reader.u64()?);
-        Ok(Summary { settings, revision, keys: reader.u64()?, bytes: reader.u64()?, tally: read_tally(reader)? })
-    };
-    Ok(Capture { moment: MomentId(reader.u64()?), summary: reader.option(summary)? })
-}
+#[cfg(test)]
+#[path = "../../old/partition_keyspace_summary.rs"]
+pub(crate) mod old;

@@ -53,7 +53,7 @@ impl Editor<'_> {
     pub(super) fn continue_txn(&mut self, mut progress: Unfinished) -> Result<(), Error> {
         let key = content_key(self.keyspace.id, OPERATIONS, &[]);
         let record = self.context.table().get(&key)?.ok_or_else(|| self.records().missing())?;
-        let actions = Reader::new(record, "unfinished revision").list(|reader| read_action(reader, 0));
+        let actions = Reader::new(record, "unfinished revision").list(read_action);
         let actions = actions.map_err(|source| self.records().damaged(source))?;
         for action in actions.iter().skip(progress.next.operation as usize) {
             if self.run(action, &mut progress)?.is_none() {

@@ -2,9 +2,10 @@
 //! Outcomes and views are only sent between members.
 
 use annulus_types::lock::{Mode, Name};
+use bytes::Bytes;
 
 use crate::changes;
-use crate::codec::{Reader, Result, Writer};
+use crate::codec::{Codec, Copied, Omitted, Reader, Result, Writer, encodings};
 use crate::partition::lock::command::{Acquire, Command, Holder, Outcome, PlaceView, View, is_ttl};
 use crate::partition::lock::queue::{Lock, Place};
 
@@ -13,114 +14,59 @@ const VERSION_1: u8 = 1;
 /// With a mark for absent clients. Written only if there are some, because older releases can't read it.
 const VERSION: u8 = 2;
 
-/// Writes the name of a lock.
-pub fn write_name(writer: &mut Writer, name: &Name) {
-    writer.bytes(name.bytes());
-}
-
-/// Reads the name of a lock.
-pub fn read_name(reader: &mut Reader) -> Result<Name> {
-    let bytes = reader.bytes()?;
-    Name::new(bytes).map_err(|_| reader.out_of_range())
-}
-
-/// Writes a command.
-pub fn write_command(writer: &mut Writer, command: &Command) {
-    match command {
-        Command::Acquire(Acquire { name, owner, request, description, mode, ttl_ms, wait_ms }) => {
-            writer.u8(1);
-            write_name(writer, name);
-            for bytes in [owner, request, description] {
-                writer.bytes(bytes);
-            }
-            write_mode(writer, *mode);
-            writer.u64(*ttl_ms);
-            writer.u64(*wait_ms);
-        }
-        Command::Renew { name, token, ttl_ms } => {
-            writer.u8(2);
-            write_name(writer, name);
-            writer.u64(*token);
-            writer.u64(*ttl_ms);
-        }
-        Command::Release { name, token } => {
-            writer.u8(3);
-            write_name(writer, name);
-            writer.u64(*token);
-        }
-        Command::Leave { name, token, asked } => {
-            writer.u8(4);
-            write_name(writer, name);
-            writer.u64(*token);
-            writer.u64(*asked);
-        }
-        Command::Disconnect { name, token, asked } => {
-            writer.u8(5);
-            write_name(writer, name);
-            writer.u64(*token);
-            writer.u64(*asked);
-        }
+encodings! {
+    convert Name { Bytes, |name| name.bytes(), |bytes| Name::new(bytes).ok() }
+    enum Command {
+        1 => Acquire(acquire: Acquire where acquire.is_valid()),
+        2 => Renew { name: Name, token: u64, ttl_ms: u64 where is_ttl(ttl_ms) },
+        3 => Release { name: Name, token: u64 },
+        4 => Leave { name: Name, token: u64, asked: u64 },
+        5 => Disconnect { name: Name, token: u64, asked: u64 },
     }
-}
+    struct Acquire {
+        name: Name, owner: Bytes, request: Bytes, description: Bytes, mode: Mode, ttl_ms: u64, wait_ms: u64,
+    }
+    enum Mode {
+        1 => Exclusive,
+        2 => Shared,
+    }
+    struct PlaceWith<A: Codec<bool>> for Place {
+        token: u64, asked: u64, mode: Mode, owner: Bytes, request: Bytes, description: Bytes, ttl_ms: u64,
+        since_ms: u64, deadline_ms: u64, is_absent: A,
+    }
 
-/// Reads a command and checks all limits.
-pub fn read_command(reader: &mut Reader) -> Result<Command> {
-    let command = match reader.u8()? {
-        1 => Command::Acquire(Acquire {
-            name: read_name(reader)?,
-            owner: reader.bytes()?,
-            request: reader.bytes()?,
-            description: reader.bytes()?,
-            mode: read_mode(reader)?,
-            ttl_ms: reader.u64()?,
-            wait_ms: reader.u64()?,
-        }),
-        2 => Command::Renew { name: read_name(reader)?, token: reader.u64()?, ttl_ms: reader.u64()? },
-        3 => Command::Release { name: read_name(reader)?, token: reader.u64()? },
-        4 => Command::Leave { name: read_name(reader)?, token: reader.u64()?, asked: reader.u64()? },
-        5 => Command::Disconnect { name: read_name(reader)?, token: reader.u64()?, asked: reader.u64()? },
-        id => return Err(reader.unknown(id)),
-    };
-    let is_valid = match &command {
-        Command::Acquire(acquire) => acquire.is_valid(),
-        Command::Renew { ttl_ms, .. } => is_ttl(*ttl_ms),
-        Command::Release { .. } | Command::Leave { .. } | Command::Disconnect { .. } => true,
-    };
-    if is_valid { Ok(command) } else { Err(reader.out_of_range()) }
-}
+    enum Outcome {
+        1 => Granted { token: u64, valid_ms: u64 },
+        2 => Queued { token: u64, clock_ms: u64 },
+        3 => Held { by: Holder, waiting: u32 },
+        4 => Full,
+        5 => RequestConflict,
+        6 => Renewed { valid_ms: u64 },
+        7 => Released,
+        8 => NotHeld { by: Option<Holder> },
+        9 => Pinned,
+    }
+    struct Holder { token: u64, owner: Bytes, description: Bytes }
 
-fn write_mode(writer: &mut Writer, mode: Mode) {
-    writer.u8(match mode {
-        Mode::Exclusive => 1,
-        Mode::Shared => 2,
-    });
-}
-
-fn read_mode(reader: &mut Reader) -> Result<Mode> {
-    match reader.u8()? {
-        1 => Ok(Mode::Exclusive),
-        2 => Ok(Mode::Shared),
-        id => Err(reader.unknown(id)),
+    struct View { name: Name, holders: Vec<PlaceView>, waiting: Vec<PlaceView>, waiting_count: u32 }
+    struct PlaceView {
+        token: u64, owner: Bytes, description: Bytes, mode & is_absent: Copied<ShownMode>, ttl_ms: u64, since_ms: u64,
+        left_ms: u64,
+    }
+    /// The mode of a place, and whether its client is absent. Releases up to format level 2 can't read the marks for
+    /// absent clients, and never get them.
+    enum ShownMode for (Mode, bool) {
+        1 => [(Mode::Exclusive, false)],
+        2 => [(Mode::Shared, false)],
+        3 => [(Mode::Exclusive, true)],
+        4 => [(Mode::Shared, true)],
     }
 }
 
 /// Writes a lock's record.
 pub(super) fn write_lock(writer: &mut Writer, lock: &Lock) {
     let has_absent = lock.holders.iter().chain(&lock.waiting).any(|place| place.is_absent);
-    let place = |writer: &mut Writer, place: &Place| {
-        writer.u64(place.token);
-        writer.u64(place.asked);
-        write_mode(writer, place.mode);
-        for bytes in [&place.owner, &place.request, &place.description] {
-            writer.bytes(bytes);
-        }
-        for number in [place.ttl_ms, place.since_ms, place.deadline_ms] {
-            writer.u64(number);
-        }
-        if has_absent {
-            writer.bool(place.is_absent);
-        }
-    };
+    let place = if has_absent { PlaceWith::<bool>::write } else { PlaceWith::<Omitted>::write };
     writer.u8(if has_absent { VERSION } else { VERSION_1 });
     writer.option(lock.expiry_ms, Writer::u64);
     writer.list(&lock.holders, place);
@@ -131,20 +77,7 @@ pub(super) fn write_lock(writer: &mut Writer, lock: &Lock) {
 /// Reads a lock's record.
 pub(super) fn read_lock(reader: &mut Reader) -> Result<Lock> {
     let version = reader.version(VERSION)?;
-    let place = |reader: &mut Reader| {
-        Ok(Place {
-            token: reader.u64()?,
-            asked: reader.u64()?,
-            mode: read_mode(reader)?,
-            owner: reader.bytes()?,
-            request: reader.bytes()?,
-            description: reader.bytes()?,
-            ttl_ms: reader.u64()?,
-            since_ms: reader.u64()?,
-            deadline_ms: reader.u64()?,
-            is_absent: version >= VERSION && reader.bool()?,
-        })
-    };
+    let place = if version >= VERSION { PlaceWith::<bool>::read } else { PlaceWith::<Omitted>::read };
     Ok(Lock {
         expiry_ms: reader.option(Reader::u64)?,
         holders: reader.list(place)?,
@@ -153,125 +86,16 @@ pub(super) fn read_lock(reader: &mut Reader) -> Result<Lock> {
 }
 
 /// Returns the holders in the record of a lock.
-pub(crate) fn read_holders(record: bytes::Bytes) -> Result<Vec<changes::Holder>> {
+pub(crate) fn read_holders(record: Bytes) -> Result<Vec<changes::Holder>> {
     Ok(read_lock(&mut Reader::new(record, "lock"))?.watched_holders())
 }
 
-fn write_holder(writer: &mut Writer, holder: &Holder) {
-    writer.u64(holder.token);
-    writer.bytes(&holder.owner);
-    writer.bytes(&holder.description);
-}
-
-fn read_holder(reader: &mut Reader) -> Result<Holder> {
-    Ok(Holder { token: reader.u64()?, owner: reader.bytes()?, description: reader.bytes()? })
-}
-
-/// Writes an outcome.
-pub fn write_outcome(writer: &mut Writer, outcome: &Outcome) {
-    match outcome {
-        Outcome::Granted { token, valid_ms } => {
-            writer.u8(1);
-            writer.u64(*token);
-            writer.u64(*valid_ms);
-        }
-        Outcome::Queued { token, clock_ms } => {
-            writer.u8(2);
-            writer.u64(*token);
-            writer.u64(*clock_ms);
-        }
-        Outcome::Held { by, waiting } => {
-            writer.u8(3);
-            write_holder(writer, by);
-            writer.u32(*waiting);
-        }
-        Outcome::Full => writer.u8(4),
-        Outcome::RequestConflict => writer.u8(5),
-        Outcome::Renewed { valid_ms } => {
-            writer.u8(6);
-            writer.u64(*valid_ms);
-        }
-        Outcome::Released => writer.u8(7),
-        Outcome::NotHeld { by } => {
-            writer.u8(8);
-            writer.option(by.as_ref(), write_holder);
-        }
-        Outcome::Pinned => writer.u8(9),
-    }
-}
-
-/// Reads an outcome.
-pub fn read_outcome(reader: &mut Reader) -> Result<Outcome> {
-    Ok(match reader.u8()? {
-        1 => Outcome::Granted { token: reader.u64()?, valid_ms: reader.u64()? },
-        2 => Outcome::Queued { token: reader.u64()?, clock_ms: reader.u64()? },
-        3 => Outcome::Held { by: read_holder(reader)?, waiting: reader.u32()? },
-        4 => Outcome::Full,
-        5 => Outcome::RequestConflict,
-        6 => Outcome::Renewed { valid_ms: reader.u64()? },
-        7 => Outcome::Released,
-        8 => Outcome::NotHeld { by: reader.option(read_holder)? },
-        9 => Outcome::Pinned,
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-/// Writes the mode of a place, and whether its client is absent. Releases up to format level 2 can't read the marks for absent clients, and
-/// never get them.
-fn write_shown_mode(writer: &mut Writer, place: &PlaceView) {
-    match (place.is_absent, place.mode) {
-        (false, mode) => write_mode(writer, mode),
-        (true, Mode::Exclusive) => writer.u8(3),
-        (true, Mode::Shared) => writer.u8(4),
-    }
-}
-
-fn read_shown_mode(reader: &mut Reader) -> Result<(Mode, bool)> {
-    match reader.u8()? {
-        1 => Ok((Mode::Exclusive, false)),
-        2 => Ok((Mode::Shared, false)),
-        3 => Ok((Mode::Exclusive, true)),
-        4 => Ok((Mode::Shared, true)),
-        id => Err(reader.unknown(id)),
-    }
-}
-
-/// Writes the client-visible view of a lock.
-pub fn write_view(writer: &mut Writer, view: &View) {
-    let place = |writer: &mut Writer, place: &PlaceView| {
-        writer.u64(place.token);
-        writer.bytes(&place.owner);
-        writer.bytes(&place.description);
-        write_shown_mode(writer, place);
-        for number in [place.ttl_ms, place.since_ms, place.left_ms] {
-            writer.u64(number);
-        }
-    };
-    write_name(writer, &view.name);
-    writer.list(&view.holders, place);
-    writer.list(&view.waiting, place);
-    writer.u32(view.waiting_count);
-}
-
-/// Reads the client-visible view of a lock.
-pub fn read_view(reader: &mut Reader) -> Result<View> {
-    let place = |reader: &mut Reader| {
-        let (token, owner, description) = (reader.u64()?, reader.bytes()?, reader.bytes()?);
-        let (mode, is_absent) = read_shown_mode(reader)?;
-        let [ttl_ms, since_ms, left_ms] = [reader.u64()?, reader.u64()?, reader.u64()?];
-        Ok(PlaceView { token, owner, description, mode, ttl_ms, since_ms, left_ms, is_absent })
-    };
-    Ok(View {
-        name: read_name(reader)?,
-        holders: reader.list(place)?,
-        waiting: reader.list(place)?,
-        waiting_count: reader.u32()?,
-    })
-}
+#[cfg(test)]
+#[path = "../../old/partition_lock_codec.rs"]
+pub(crate) mod old;
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::collection::vec;
     use proptest::prelude::*;
 

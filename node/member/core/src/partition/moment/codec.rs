@@ -1,223 +1,91 @@
 //! Encoding of moments, their requests and their responses. Commands and moments are also stored.
 
 use annulus_types::id::MomentId;
+use annulus_types::key::Key;
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
-use crate::group::{read_position, write_position};
-use crate::partition::codec::{read_key, read_records, read_scan, write_records, write_scan};
+use crate::codec::{Codec, Copied, Omitted, Reader, RecordFormat, Result, Writer, encodings};
+use crate::group::LogPosition;
+use crate::partition::codec::{Records, ScanWith};
 use crate::partition::moment::command::{Attempt, Command, Moment, Read, RecordsQuery, Request, Response};
-use crate::partition::tallies::{read_tally, write_tally};
-use crate::partition::txn::codec as txn;
+use crate::partition::txn::Id;
+use crate::partition::txn::codec::Participants;
 
-const RECORD_VERSION: u8 = 1;
-/// The flags of a moment. Keyspaces exist only from format level 12, so older members get only the first flag.
-const IS_SETTLED: u8 = 1;
-const HAS_KEYSPACES: u8 = 2;
+const RECORD: RecordFormat = RecordFormat { what: "moment", version: 1, usual_bytes: 64 };
+
+encodings! {
+    struct Moment {
+        id: MomentId, version: u64, clock_ms: u64, deadline_ms: u64, bytes: u64, saved_bytes: u64, max_saved_bytes: u64,
+        is_settled & keyspaces: Copied<Flags>,
+    }
+    /// Whether a moment is settled, and the number of its keyspaces. Keyspaces exist only from format level 12, so
+    /// older members get only the first two ids.
+    enum Flags for (bool, u32) {
+        0 => [(false, 0)],
+        1 => [(true, 0)],
+        2 => [(false, keyspaces)] { keyspaces: u32 },
+        3 => [(true, keyspaces)] { keyspaces: u32 },
+    }
+
+    enum CommandRows for Command {
+        1 => Mark { id: MomentId, after: LogPosition, max_moments: u32, spare_bytes: u64 },
+        2 => Settle { id: MomentId, included: Vec<u64>, keep_ms: u64 },
+        3 => Keep { id: MomentId, keep_ms: u64 },
+        4 => End { id: MomentId },
+    }
+    enum Request {
+        1 => Pause { id: MomentId, duration_us: u64 },
+        2 => Resume { id: MomentId },
+        3 => Change(command: Command),
+        4 => [Request::Read(Read::List)],
+        5 => [Request::Read(Read::Get { id, key })] { id: MomentId, key: Key },
+        6 => [Request::Read(Read::Scan { id, scan })] { id: MomentId, scan: ScanWith<Omitted> },
+        7 => [Request::Read(Read::Records(query))] { query: RecordsQuery },
+        8 => [Request::Read(Read::Tally { id })] { id: MomentId },
+        9 => [Request::Read(Read::Keyspaces(query))] { query: RecordsQuery },
+    }
+    struct RecordsQuery { id: MomentId, since: Option<MomentId>, from: Bytes }
+
+    enum Response {
+        1 => Paused(position: LogPosition),
+        2 => Marked { attempts: Vec<Attempt>, paused_us: u64 },
+        3 => Kept(moment: Moment),
+        4 => Done,
+        5 => Interrupted,
+        6 => TooMany,
+        7 => Undecided,
+        8 => Gone,
+        9 => Moments { clock_ms: u64, moments: Vec<Moment> },
+        10 => Records { records: Records, next: Option<Bytes> },
+        11 => Throttled { wait_us: u64 },
+        12 => Tally(tally: Option<Tally>),
+    }
+    struct Attempt { id: Id, prepared: Option<u64>, participants: Participants }
+}
+
+impl Codec for Command {
+    fn write(writer: &mut Writer, command: &Self) {
+        CommandRows::write(writer, command);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self> {
+        // A command without the id of its moment is truncated, even if its kind is unknown.
+        reader.need(1 + size_of::<u64>())?;
+        CommandRows::read(reader)
+    }
+}
 
 /// Encodes the record of a moment.
 pub(super) fn encode_moment(moment: &Moment) -> Bytes {
-    let mut writer = Writer::with_capacity(64);
-    writer.u8(RECORD_VERSION);
-    write_moment(&mut writer, moment);
-    writer.finish()
+    RECORD.encode(moment)
 }
 
 /// Decodes the record of a moment.
 pub(super) fn decode_moment(bytes: Bytes) -> Result<Moment> {
-    let mut reader = Reader::new(bytes, "moment");
-    reader.version(RECORD_VERSION)?;
-    let moment = read_moment(&mut reader)?;
-    reader.end().map(|()| moment)
+    RECORD.decode(bytes)
 }
 
-fn write_moment(writer: &mut Writer, moment: &Moment) {
-    let Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes, keyspaces } =
-        *moment;
-    for number in [id.0, version, clock_ms, deadline_ms, bytes, saved_bytes, max_saved_bytes] {
-        writer.u64(number);
-    }
-    writer.u8(u8::from(is_settled) * IS_SETTLED + u8::from(keyspaces > 0) * HAS_KEYSPACES);
-    if keyspaces > 0 {
-        writer.u32(keyspaces);
-    }
-}
-
-fn read_moment(reader: &mut Reader) -> Result<Moment> {
-    let (id, version, clock_ms, deadline_ms) = (read_id(reader)?, reader.u64()?, reader.u64()?, reader.u64()?);
-    let (bytes, saved_bytes, max_saved_bytes, flags) = (reader.u64()?, reader.u64()?, reader.u64()?, reader.u8()?);
-    let keyspaces = match flags & !IS_SETTLED {
-        0 => 0,
-        HAS_KEYSPACES => reader.u32()?,
-        _ => return Err(reader.unknown(flags)),
-    };
-    let is_settled = flags & IS_SETTLED != 0;
-    Ok(Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes, keyspaces })
-}
-
-fn write_kind_and_id(writer: &mut Writer, kind: u8, id: MomentId) {
-    writer.u8(kind);
-    writer.u64(id.0);
-}
-
-fn read_id(reader: &mut Reader) -> Result<MomentId> {
-    reader.u64().map(MomentId)
-}
-
-/// Writes a command.
-pub fn write_command(writer: &mut Writer, command: &Command) {
-    match command {
-        Command::Mark { id, after, max_moments, spare_bytes } => {
-            write_kind_and_id(writer, 1, *id);
-            write_position(writer, *after);
-            writer.u32(*max_moments);
-            writer.u64(*spare_bytes);
-        }
-        Command::Settle { id, included, keep_ms } => {
-            write_kind_and_id(writer, 2, *id);
-            writer.list(included, |writer, version| writer.u64(*version));
-            writer.u64(*keep_ms);
-        }
-        Command::Keep { id, keep_ms } => {
-            write_kind_and_id(writer, 3, *id);
-            writer.u64(*keep_ms);
-        }
-        Command::End { id } => write_kind_and_id(writer, 4, *id),
-    }
-}
-
-/// Reads a command.
-pub fn read_command(reader: &mut Reader) -> Result<Command> {
-    let (kind, id) = (reader.u8()?, read_id(reader)?);
-    Ok(match kind {
-        1 => {
-            Command::Mark { id, after: read_position(reader)?, max_moments: reader.u32()?, spare_bytes: reader.u64()? }
-        }
-        2 => Command::Settle { id, included: reader.list(Reader::u64)?, keep_ms: reader.u64()? },
-        3 => Command::Keep { id, keep_ms: reader.u64()? },
-        4 => Command::End { id },
-        kind => return Err(reader.unknown(kind)),
-    })
-}
-
-/// Writes a request.
-pub fn write_request(writer: &mut Writer, request: &Request) {
-    match request {
-        Request::Pause { id, duration_us } => {
-            write_kind_and_id(writer, 1, *id);
-            writer.u64(*duration_us);
-        }
-        Request::Resume { id } => write_kind_and_id(writer, 2, *id),
-        Request::Change(command) => {
-            writer.u8(3);
-            write_command(writer, command);
-        }
-        Request::Read(Read::Tally { id }) => write_kind_and_id(writer, 8, *id),
-        Request::Read(Read::List) => writer.u8(4),
-        Request::Read(Read::Get { id, key }) => {
-            write_kind_and_id(writer, 5, *id);
-            writer.bytes(key.bytes());
-        }
-        Request::Read(Read::Scan { id, scan }) => {
-            write_kind_and_id(writer, 6, *id);
-            write_scan(writer, scan);
-        }
-        Request::Read(Read::Records(query)) => write_query(writer, 7, query),
-        Request::Read(Read::Keyspaces(query)) => write_query(writer, 9, query),
-    }
-}
-
-fn write_query(writer: &mut Writer, kind: u8, RecordsQuery { id, since, from }: &RecordsQuery) {
-    write_kind_and_id(writer, kind, *id);
-    writer.option(since.map(|since| since.0), Writer::u64);
-    writer.bytes(from);
-}
-
-fn read_query(reader: &mut Reader) -> Result<RecordsQuery> {
-    Ok(RecordsQuery { id: read_id(reader)?, since: reader.option(read_id)?, from: reader.bytes()? })
-}
-
-/// Reads a request.
-pub fn read_request(reader: &mut Reader) -> Result<Request> {
-    Ok(match reader.u8()? {
-        1 => Request::Pause { id: read_id(reader)?, duration_us: reader.u64()? },
-        2 => Request::Resume { id: read_id(reader)? },
-        3 => Request::Change(read_command(reader)?),
-        4 => Request::Read(Read::List),
-        5 => Request::Read(Read::Get { id: read_id(reader)?, key: read_key(reader)? }),
-        6 => Request::Read(Read::Scan { id: read_id(reader)?, scan: read_scan(reader)? }),
-        7 => Request::Read(Read::Records(read_query(reader)?)),
-        8 => Request::Read(Read::Tally { id: read_id(reader)? }),
-        9 => Request::Read(Read::Keyspaces(read_query(reader)?)),
-        kind => return Err(reader.unknown(kind)),
-    })
-}
-
-/// Writes a response.
-pub fn write_response(writer: &mut Writer, response: &Response) {
-    match response {
-        Response::Paused(position) => {
-            writer.u8(1);
-            write_position(writer, *position);
-        }
-        Response::Marked { attempts, paused_us } => {
-            writer.u8(2);
-            writer.list(attempts, |writer, Attempt { id, prepared, participants }| {
-                txn::write_id(writer, id);
-                writer.option(*prepared, Writer::u64);
-                txn::write_participants(writer, participants);
-            });
-            writer.u64(*paused_us);
-        }
-        Response::Kept(moment) => {
-            writer.u8(3);
-            write_moment(writer, moment);
-        }
-        Response::Done => writer.u8(4),
-        Response::Interrupted => writer.u8(5),
-        Response::TooMany => writer.u8(6),
-        Response::Undecided => writer.u8(7),
-        Response::Gone => writer.u8(8),
-        Response::Moments { clock_ms, moments } => {
-            writer.u8(9);
-            writer.u64(*clock_ms);
-            writer.list(moments, write_moment);
-        }
-        Response::Records { records, next } => {
-            writer.u8(10);
-            write_records(writer, records);
-            writer.option(next.as_deref(), Writer::bytes);
-        }
-        Response::Throttled { wait_us } => {
-            writer.u8(11);
-            writer.u64(*wait_us);
-        }
-        Response::Tally(tally) => {
-            writer.u8(12);
-            writer.option(*tally, write_tally);
-        }
-    }
-}
-
-/// Reads a response.
-pub fn read_response(reader: &mut Reader) -> Result<Response> {
-    let attempt = |reader: &mut Reader| {
-        let (id, prepared) = (txn::read_id(reader)?, reader.option(Reader::u64)?);
-        Ok(Attempt { id, prepared, participants: txn::read_participants(reader)? })
-    };
-    Ok(match reader.u8()? {
-        1 => Response::Paused(read_position(reader)?),
-        2 => Response::Marked { attempts: reader.list(attempt)?, paused_us: reader.u64()? },
-        3 => Response::Kept(read_moment(reader)?),
-        4 => Response::Done,
-        5 => Response::Interrupted,
-        6 => Response::TooMany,
-        7 => Response::Undecided,
-        8 => Response::Gone,
-        9 => Response::Moments { clock_ms: reader.u64()?, moments: reader.list(read_moment)? },
-        10 => Response::Records { records: read_records(reader)?, next: reader.option(Reader::bytes)? },
-        11 => Response::Throttled { wait_us: reader.u64()? },
-        12 => Response::Tally(reader.option(read_tally)?),
-        kind => return Err(reader.unknown(kind)),
-    })
-}
+#[cfg(test)]
+#[path = "../../old/partition_moment_codec.rs"]
+pub(crate) mod old;

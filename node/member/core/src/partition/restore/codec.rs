@@ -2,77 +2,39 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
-use crate::partition::codec::{read_records, write_records};
+use crate::codec::{RecordFormat, Result, encodings};
+use crate::partition::codec::Records;
 use crate::partition::restore::command::{Command, Progress, Stage, Status};
 
-const RECORD_VERSION: u8 = 1;
-/// The position is the id of a stage.
-const STAGES: [Stage; 4] = [Stage::None, Stage::Loading, Stage::Cancelling, Stage::Finished];
+const RECORD: RecordFormat = RecordFormat { what: "restore", version: 1, usual_bytes: 34 };
 
-/// Writes a command.
-pub fn write_command(writer: &mut Writer, command: &Command) {
-    let mut write = |kind, numbers: &[&u64]| {
-        writer.u8(kind);
-        numbers.iter().for_each(|number| writer.u64(**number));
-    };
-    match command {
-        Command::Begin { id, time_ms, version_base } => write(1, &[id, time_ms, version_base]),
-        Command::Load { id, step, records } => {
-            write(2, &[id, step]);
-            write_records(writer, records);
-        }
-        Command::Finish { id, version_base } => write(3, &[id, version_base]),
-        Command::Cancel => write(4, &[]),
+encodings! {
+    enum Command {
+        1 => Begin { id: u64, time_ms: u64, version_base: u64 },
+        2 => Load { id: u64, step: u64, records: Records },
+        3 => Finish { id: u64, version_base: u64 },
+        4 => Cancel,
+    }
+    struct Status { progress: Progress, bytes: u64 }
+    struct Progress { stage: Stage, id: u64, time_ms: u64, step: u64, version_base: u64 }
+    enum Stage {
+        0 => None,
+        1 => Loading,
+        2 => Cancelling,
+        3 => Finished,
     }
 }
 
-/// Reads a command.
-pub fn read_command(reader: &mut Reader) -> Result<Command> {
-    Ok(match reader.u8()? {
-        1 => Command::Begin { id: reader.u64()?, time_ms: reader.u64()?, version_base: reader.u64()? },
-        2 => Command::Load { id: reader.u64()?, step: reader.u64()?, records: read_records(reader)? },
-        3 => Command::Finish { id: reader.u64()?, version_base: reader.u64()? },
-        4 => Command::Cancel,
-        kind => return Err(reader.unknown(kind)),
-    })
-}
-
-/// Writes a status.
-pub fn write_status(writer: &mut Writer, status: &Status) {
-    write_progress(writer, &status.progress);
-    writer.u64(status.bytes);
-}
-
-/// Reads a status.
-pub fn read_status(reader: &mut Reader) -> Result<Status> {
-    Ok(Status { progress: read_progress(reader)?, bytes: reader.u64()? })
-}
-
+/// Encodes the record of a restore.
 pub(super) fn encode_progress(progress: &Progress) -> Bytes {
-    let mut writer = Writer::with_capacity(34);
-    writer.u8(RECORD_VERSION);
-    write_progress(&mut writer, progress);
-    writer.finish()
+    RECORD.encode(progress)
 }
 
+/// Decodes the record of a restore.
 pub(super) fn decode_progress(bytes: Bytes) -> Result<Progress> {
-    let mut reader = Reader::new(bytes, "restore");
-    reader.version(RECORD_VERSION)?;
-    let progress = read_progress(&mut reader)?;
-    reader.end().map(|()| progress)
+    RECORD.decode(bytes)
 }
 
-fn write_progress(writer: &mut Writer, &Progress { stage, id, time_ms, step, version_base }: &Progress) {
-    writer
-        .u8((0..).zip(STAGES).find_map(|(number, known)| (known == stage).then_some(number)).expect("all are listed"));
-    for number in [id, time_ms, step, version_base] {
-        writer.u64(number);
-    }
-}
-
-fn read_progress(reader: &mut Reader) -> Result<Progress> {
-    let number = reader.u8()?;
-    let stage = *STAGES.get(usize::from(number)).ok_or_else(|| reader.unknown(number))?;
-    Ok(Progress { stage, id: reader.u64()?, time_ms: reader.u64()?, step: reader.u64()?, version_base: reader.u64()? })
-}
+#[cfg(test)]
+#[path = "../../old/partition_restore_codec.rs"]
+pub(crate) mod old;

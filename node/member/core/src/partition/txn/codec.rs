@@ -2,468 +2,160 @@
 //! are only sent between members.
 
 use annulus_types::id::PartitionId;
+use annulus_types::key::Key;
+use annulus_types::lock;
 use annulus_types::txn::{MAX_OPERATIONS, Name};
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
-use crate::partition::codec::{read_fence, read_item, read_key, read_ttl, read_value, write_fence, write_item};
-use crate::partition::lock::codec::{read_name as read_lock_name, write_name as write_lock_name};
+use crate::codec::{Codec, Omitted, Reader, Result, Writer, encodings};
+use crate::partition::codec::{Ttl, Value};
+use crate::partition::command::Item;
+use crate::partition::fence::Fence;
 use crate::partition::txn::command::{
     Action, Alone, Check, Command, Condition, Decision, Done, FailedConditions, FinishResult, FinishStep, Finished, Id,
     Known, LockHeld, MAX_KEPT_RESULTS_BYTES, Outcome, Part, Pointer, Prepare, Prepared, View,
 };
 
-/// Writes the name of a transaction.
-pub fn write_name(writer: &mut Writer, name: &Name) {
-    writer.bytes(name.bytes());
-}
+/// Precedes an outcome that has failed conditions. Only from format level 10.
+const WITH_FAILED_CONDITIONS: u8 = 14;
 
-/// Reads the name of a transaction.
-pub fn read_name(reader: &mut Reader) -> Result<Name> {
-    let bytes = reader.bytes()?;
-    Name::stored(bytes).map_err(|_| reader.out_of_range())
-}
-
-pub(crate) fn write_id(writer: &mut Writer, id: &Id) {
-    write_name(writer, &id.name);
-    writer.u64(id.coordinator);
-    writer.u32(id.attempt);
-}
-
-pub(crate) fn read_id(reader: &mut Reader) -> Result<Id> {
-    Ok(Id { name: read_name(reader)?, coordinator: reader.u64()?, attempt: reader.u32()? })
-}
-
-fn write_pointer(writer: &mut Writer, pointer: &Pointer) {
-    write_id(writer, &pointer.id);
-    writer.u32(pointer.anchor.0);
-}
-
-fn read_pointer(reader: &mut Reader) -> Result<Pointer> {
-    Ok(Pointer { id: read_id(reader)?, anchor: PartitionId(reader.u32()?) })
-}
-
-pub(super) fn write_decision(writer: &mut Writer, decision: Decision) {
-    writer.u8(match decision {
-        Decision::Then => 1,
-        Decision::Otherwise => 2,
-        Decision::Abort => 3,
-    });
-}
-
-pub(super) fn read_decision(reader: &mut Reader) -> Result<Decision> {
-    Ok(match reader.u8()? {
-        1 => Decision::Then,
-        2 => Decision::Otherwise,
-        3 => Decision::Abort,
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-pub(super) fn write_results(writer: &mut Writer, results: Option<&Bytes>) {
-    writer.option(results, |writer, results| writer.bytes(results));
-}
-
-pub(super) fn read_results(reader: &mut Reader) -> Result<Option<Bytes>> {
-    let results = reader.option(Reader::bytes)?;
-    if results.as_ref().is_some_and(|results| results.len() > MAX_KEPT_RESULTS_BYTES) {
-        return Err(reader.out_of_range());
+// Commands.
+encodings! {
+    convert Name { Bytes, |name| name.bytes(), |bytes| Name::stored(bytes).ok() }
+    struct Id { name: Name, coordinator: u64, attempt: u32 }
+    pub(super) check KeptResults for Bytes { |results| results.len() <= MAX_KEPT_RESULTS_BYTES }
+    pub(crate) check Participants for Vec<PartitionId> {
+        |partitions| partitions.is_sorted_by(|a, b| a < b) && partitions.len() <= MAX_OPERATIONS
     }
-    Ok(results)
-}
 
-pub(super) fn read_digest(reader: &mut Reader) -> Result<[u8; 32]> {
-    let digest = reader.raw(32)?;
-    digest[..].try_into().map_err(|_| reader.out_of_range())
-}
+    enum Command {
+        1 => Alone(alone: Alone),
+        2 => Prepare(prepare: Prepare),
+        3 => Probe(id: Id),
+        4 => Finish(steps: Vec<FinishStep>),
+    }
+    struct Alone { id: Id, digest: [u8; 32], part: Part }
+    struct Prepare {
+        id: Id, priority: u64, digest: [u8; 32], anchor: PartitionId, participants: Participants, without_else: bool,
+        is_patient: bool, part: Part,
+    }
+    enum FinishStep {
+        1 => Decide { id: Id, decision: Decision, results: Option<KeptResults> },
+        2 => Resolve { id: Id, decision: Decision },
+        3 => Close { id: Id },
+    }
+    enum Decision {
+        1 => Then,
+        2 => Otherwise,
+        3 => Abort,
+    }
 
-pub(crate) fn write_participants(writer: &mut Writer, participants: &[PartitionId]) {
-    writer.list(participants, |writer, partition| writer.u32(partition.0));
-}
-
-pub(crate) fn read_participants(reader: &mut Reader) -> Result<Vec<PartitionId>> {
-    let participants = reader.list(|reader| Ok(PartitionId(reader.u32()?)))?;
-    let in_order = participants.is_sorted_by(|a, b| a < b);
-    if in_order && participants.len() <= MAX_OPERATIONS { Ok(participants) } else { Err(reader.out_of_range()) }
-}
-
-fn write_action(writer: &mut Writer, action: &Action) {
-    match action {
-        Action::Put { key, value, ttl_ms } => {
-            writer.u8(1);
-            writer.bytes(key.bytes());
-            writer.option(*ttl_ms, Writer::u64);
-            writer.bytes(value);
-        }
-        Action::Update { key, value } => {
-            writer.u8(4);
-            writer.bytes(key.bytes());
-            writer.bytes(value);
-        }
-        Action::Increment { key, by } => {
-            writer.u8(5);
-            writer.bytes(key.bytes());
-            writer.u64(by.cast_unsigned());
-        }
-        Action::Delete { key } => {
-            writer.u8(2);
-            writer.bytes(key.bytes());
-        }
-        Action::Get { key } => {
-            writer.u8(3);
-            writer.bytes(key.bytes());
-        }
+    struct Part {
+        conditions: Vec<Condition>, locks: Vec<LockHeld>, then: Vec<Action>, otherwise: Vec<Action>,
+        fence: Option<Fence>
+        where conditions.len() + locks.len() + then.len() + otherwise.len() <= MAX_OPERATIONS
+    }
+    struct Condition { key: Key, check: Check }
+    enum Check {
+        1 => Version(version: u64),
+        2 => Exists(exists: bool),
+        3 => Value(value: Bytes),
+    }
+    struct LockHeld { lock: lock::Name, token: u64 }
+    enum Action {
+        1 => Put { key: Key, ttl_ms: Option<Ttl>, value: Value },
+        2 => Delete { key: Key },
+        3 => Get { key: Key },
+        4 => Update { key: Key, value: Value },
+        5 => Increment { key: Key, by: i64 },
     }
 }
 
-fn read_action(reader: &mut Reader) -> Result<Action> {
-    Ok(match reader.u8()? {
-        1 => {
-            let (key, ttl_ms) = (read_key(reader)?, read_ttl(reader)?);
-            Action::Put { key, value: read_value(reader)?, ttl_ms }
-        }
-        2 => Action::Delete { key: read_key(reader)? },
-        3 => Action::Get { key: read_key(reader)? },
-        4 => Action::Update { key: read_key(reader)?, value: read_value(reader)? },
-        5 => Action::Increment { key: read_key(reader)?, by: reader.u64()?.cast_signed() },
-        id => return Err(reader.unknown(id)),
-    })
+// Outcomes and views.
+encodings! {
+    /// An outcome without its failed conditions, which precede it.
+    enum PlainOutcome for Outcome {
+        1 => Done { decision: Decision, results: Vec<Done>, failed: Omitted },
+        2 => Prepared(prepared: Prepared),
+        3 => ConditionFailed(failed: Omitted),
+        4 => Blocked { by: Pointer, waits: bool },
+        5 => Finished(finished: Finished),
+        6 => UnderWay(pointer: Pointer),
+        7 => NameConflict,
+        8 => StaleFence { newest: Option<u64> },
+        9 => TooManyFences,
+        10 => TooManyOpen,
+        11 => ReadsTooMuch,
+        12 => Finish(results: Vec<FinishResult>),
+        13 => NotANumber;
+        reserved WITH_FAILED_CONDITIONS
+    }
+    struct Prepared { holds: bool, failed: Omitted, then: Vec<Done>, otherwise: Vec<Done>, participants: Participants }
+    struct Finished { id: Id, decision: Decision, results: Option<KeptResults>, participants: Participants }
+    struct Pointer { id: Id, anchor: PartitionId }
+    enum Done {
+        1 => Put(version: u64),
+        2 => Deleted(existed: bool),
+        3 => Got(item: Option<Item>),
+        4 => Incremented { version: u64, number: i64 },
+    }
+    enum FinishResult {
+        1 => Decided(decision: Decision),
+        2 => Done,
+        3 => Unknown,
+        4 => Other { id: Id, decision: Option<Decision> },
+    }
+
+    enum Known {
+        1 => Open(view: View),
+        2 => Finished(finished: Finished),
+    }
+    struct View { pointer: Pointer, participants: Participants, decision: Option<Decision>, age_ms: u64, keys: u32 }
 }
 
-fn write_condition(writer: &mut Writer, condition: &Condition) {
-    writer.bytes(condition.key.bytes());
-    match &condition.check {
-        Check::Version(version) => {
-            writer.u8(1);
-            writer.u64(*version);
+impl Codec for Outcome {
+    fn write(writer: &mut Writer, outcome: &Self) {
+        if !outcome.failed().is_empty() {
+            writer.u8(WITH_FAILED_CONDITIONS);
+            outcome.failed().0.into_iter().for_each(|bits| writer.u64(bits));
         }
-        Check::Exists(exists) => {
-            writer.u8(2);
-            writer.bool(*exists);
+        PlainOutcome::write(writer, outcome);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self> {
+        if reader.peek()? != WITH_FAILED_CONDITIONS {
+            return PlainOutcome::read(reader);
         }
-        Check::Value(value) => {
-            writer.u8(3);
-            writer.bytes(value);
+        reader.u8()?;
+        let failed = FailedConditions([reader.u64()?, reader.u64()?]);
+        // Only the first three rows have conditions.
+        if reader.peek()? > 3 || failed.is_empty() {
+            return Err(reader.out_of_range());
+        }
+        match PlainOutcome::read(reader)? {
+            Self::Done { decision, results, .. } => Ok(Self::Done { decision, results, failed }),
+            Self::Prepared(prepared) => Ok(Self::Prepared(Prepared { failed, ..prepared })),
+            Self::ConditionFailed(_) => Ok(Self::ConditionFailed(failed)),
+            _ => Err(reader.out_of_range()),
         }
     }
-}
-
-fn read_condition(reader: &mut Reader) -> Result<Condition> {
-    let key = read_key(reader)?;
-    let check = match reader.u8()? {
-        1 => Check::Version(reader.u64()?),
-        2 => Check::Exists(reader.bool()?),
-        3 => Check::Value(reader.bytes()?),
-        id => return Err(reader.unknown(id)),
-    };
-    Ok(Condition { key, check })
 }
 
 /// Writes one partition's part of a transaction.
 pub fn write_part(writer: &mut Writer, part: &Part) {
-    writer.list(&part.conditions, write_condition);
-    writer.list(&part.locks, |writer, held| {
-        write_lock_name(writer, &held.lock);
-        writer.u64(held.token);
-    });
-    writer.list(&part.then, write_action);
-    writer.list(&part.otherwise, write_action);
-    writer.option(part.fence.as_ref(), write_fence);
-}
-
-/// Reads one partition's part of a transaction, and checks the number of operations.
-pub fn read_part(reader: &mut Reader) -> Result<Part> {
-    let part = Part {
-        conditions: reader.list(read_condition)?,
-        locks: reader.list(|reader| Ok(LockHeld { lock: read_lock_name(reader)?, token: reader.u64()? }))?,
-        then: reader.list(read_action)?,
-        otherwise: reader.list(read_action)?,
-        fence: reader.option(read_fence)?,
-    };
-    let count = part.conditions.len() + part.locks.len() + part.then.len() + part.otherwise.len();
-    if count > MAX_OPERATIONS { Err(reader.out_of_range()) } else { Ok(part) }
-}
-
-/// Writes a command.
-pub fn write_command(writer: &mut Writer, command: &Command) {
-    match command {
-        Command::Alone(Alone { id, digest, part }) => {
-            writer.u8(1);
-            write_id(writer, id);
-            writer.raw(digest);
-            write_part(writer, part);
-        }
-        Command::Prepare(prepare) => {
-            writer.u8(2);
-            write_id(writer, &prepare.id);
-            writer.u64(prepare.priority);
-            writer.raw(&prepare.digest);
-            writer.u32(prepare.anchor.0);
-            write_participants(writer, &prepare.participants);
-            writer.bool(prepare.without_else);
-            writer.bool(prepare.is_patient);
-            write_part(writer, &prepare.part);
-        }
-        Command::Probe(id) => {
-            writer.u8(3);
-            write_id(writer, id);
-        }
-        Command::Finish(steps) => {
-            writer.u8(4);
-            writer.list(steps, write_finish_step);
-        }
-    }
-}
-
-/// Reads a command and checks all limits.
-pub fn read_command(reader: &mut Reader) -> Result<Command> {
-    Ok(match reader.u8()? {
-        1 => Command::Alone(Alone { id: read_id(reader)?, digest: read_digest(reader)?, part: read_part(reader)? }),
-        2 => Command::Prepare(Prepare {
-            id: read_id(reader)?,
-            priority: reader.u64()?,
-            digest: read_digest(reader)?,
-            anchor: PartitionId(reader.u32()?),
-            participants: read_participants(reader)?,
-            without_else: reader.bool()?,
-            is_patient: reader.bool()?,
-            part: read_part(reader)?,
-        }),
-        3 => Command::Probe(read_id(reader)?),
-        4 => Command::Finish(reader.list(read_finish_step)?),
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-pub(crate) fn write_finish_step(writer: &mut Writer, step: &FinishStep) {
-    match step {
-        FinishStep::Decide { id, decision, results } => {
-            writer.u8(1);
-            write_id(writer, id);
-            write_decision(writer, *decision);
-            write_results(writer, results.as_ref());
-        }
-        FinishStep::Resolve { id, decision } => {
-            writer.u8(2);
-            write_id(writer, id);
-            write_decision(writer, *decision);
-        }
-        FinishStep::Close { id } => {
-            writer.u8(3);
-            write_id(writer, id);
-        }
-    }
-}
-
-pub(crate) fn read_finish_step(reader: &mut Reader) -> Result<FinishStep> {
-    Ok(match reader.u8()? {
-        1 => FinishStep::Decide {
-            id: read_id(reader)?,
-            decision: read_decision(reader)?,
-            results: read_results(reader)?,
-        },
-        2 => FinishStep::Resolve { id: read_id(reader)?, decision: read_decision(reader)? },
-        3 => FinishStep::Close { id: read_id(reader)? },
-        id => return Err(reader.unknown(id)),
-    })
+    Part::write(writer, part);
 }
 
 /// Writes the results of operations.
 pub fn write_dones(writer: &mut Writer, results: &[Done]) {
-    writer.list(results, |writer, done| match done {
-        Done::Put(version) => {
-            writer.u8(1);
-            writer.u64(*version);
-        }
-        Done::Deleted(existed) => {
-            writer.u8(2);
-            writer.bool(*existed);
-        }
-        Done::Incremented { version, number } => {
-            writer.u8(4);
-            writer.u64(*version);
-            writer.u64(number.cast_unsigned());
-        }
-        Done::Got(item) => {
-            writer.u8(3);
-            writer.option(item.as_ref(), write_item);
-        }
-    });
+    writer.list(results, Done::write);
 }
 
 /// Reads the results of operations.
 pub fn read_dones(reader: &mut Reader) -> Result<Vec<Done>> {
-    reader.list(|reader| {
-        Ok(match reader.u8()? {
-            1 => Done::Put(reader.u64()?),
-            2 => Done::Deleted(reader.bool()?),
-            3 => Done::Got(reader.option(read_item)?),
-            4 => Done::Incremented { version: reader.u64()?, number: reader.u64()?.cast_signed() },
-            id => return Err(reader.unknown(id)),
-        })
-    })
+    reader.list(Done::read)
 }
 
-fn write_finished(writer: &mut Writer, finished: &Finished) {
-    write_id(writer, &finished.id);
-    write_decision(writer, finished.decision);
-    write_results(writer, finished.results.as_ref());
-    write_participants(writer, &finished.participants);
-}
-
-fn read_finished(reader: &mut Reader) -> Result<Finished> {
-    Ok(Finished {
-        id: read_id(reader)?,
-        decision: read_decision(reader)?,
-        results: read_results(reader)?,
-        participants: read_participants(reader)?,
-    })
-}
-
-/// Precedes an outcome that has failed conditions. Only from format level 10.
-const WITH_FAILED_CONDITIONS: u8 = 14;
-
-/// Writes an outcome.
-pub fn write_outcome(writer: &mut Writer, outcome: &Outcome) {
-    if !outcome.failed().is_empty() {
-        writer.u8(WITH_FAILED_CONDITIONS);
-        outcome.failed().0.into_iter().for_each(|bits| writer.u64(bits));
-    }
-    match outcome {
-        Outcome::Done { decision, results, .. } => {
-            writer.u8(1);
-            write_decision(writer, *decision);
-            write_dones(writer, results);
-        }
-        Outcome::Prepared(Prepared { holds, then, otherwise, participants, .. }) => {
-            writer.u8(2);
-            writer.bool(*holds);
-            write_dones(writer, then);
-            write_dones(writer, otherwise);
-            write_participants(writer, participants);
-        }
-        Outcome::ConditionFailed(_) => writer.u8(3),
-        Outcome::Blocked { by, waits } => {
-            writer.u8(4);
-            write_pointer(writer, by);
-            writer.bool(*waits);
-        }
-        Outcome::Finished(finished) => {
-            writer.u8(5);
-            write_finished(writer, finished);
-        }
-        Outcome::UnderWay(pointer) => {
-            writer.u8(6);
-            write_pointer(writer, pointer);
-        }
-        Outcome::NameConflict => writer.u8(7),
-        Outcome::StaleFence { newest } => {
-            writer.u8(8);
-            writer.option(*newest, Writer::u64);
-        }
-        Outcome::TooManyFences => writer.u8(9),
-        Outcome::TooManyOpen => writer.u8(10),
-        Outcome::ReadsTooMuch => writer.u8(11),
-        Outcome::NotANumber => writer.u8(13),
-        Outcome::Finish(results) => {
-            writer.u8(12);
-            writer.list(results, |writer, result| match result {
-                FinishResult::Decided(decision) => {
-                    writer.u8(1);
-                    write_decision(writer, *decision);
-                }
-                FinishResult::Done => writer.u8(2),
-                FinishResult::Unknown => writer.u8(3),
-                FinishResult::Other { id, decision } => {
-                    writer.u8(4);
-                    write_id(writer, id);
-                    writer.option(*decision, write_decision);
-                }
-            });
-        }
-    }
-}
-
-/// Reads an outcome.
-pub fn read_outcome(reader: &mut Reader) -> Result<Outcome> {
-    let (mut id, mut failed) = (reader.u8()?, FailedConditions::NONE);
-    if id == WITH_FAILED_CONDITIONS {
-        (failed, id) = (FailedConditions([reader.u64()?, reader.u64()?]), reader.u8()?);
-        if failed.is_empty() || id > 3 {
-            return Err(reader.out_of_range());
-        }
-    }
-    Ok(match id {
-        1 => Outcome::Done { decision: read_decision(reader)?, results: read_dones(reader)?, failed },
-        2 => Outcome::Prepared(Prepared {
-            holds: reader.bool()?,
-            failed,
-            then: read_dones(reader)?,
-            otherwise: read_dones(reader)?,
-            participants: read_participants(reader)?,
-        }),
-        3 => Outcome::ConditionFailed(failed),
-        4 => Outcome::Blocked { by: read_pointer(reader)?, waits: reader.bool()? },
-        5 => Outcome::Finished(read_finished(reader)?),
-        6 => Outcome::UnderWay(read_pointer(reader)?),
-        7 => Outcome::NameConflict,
-        8 => Outcome::StaleFence { newest: reader.option(Reader::u64)? },
-        9 => Outcome::TooManyFences,
-        10 => Outcome::TooManyOpen,
-        11 => Outcome::ReadsTooMuch,
-        13 => Outcome::NotANumber,
-        12 => Outcome::Finish(reader.list(|reader| {
-            Ok(match reader.u8()? {
-                1 => FinishResult::Decided(read_decision(reader)?),
-                2 => FinishResult::Done,
-                3 => FinishResult::Unknown,
-                4 => FinishResult::Other { id: read_id(reader)?, decision: reader.option(read_decision)? },
-                id => return Err(reader.unknown(id)),
-            })
-        })?),
-        id => return Err(reader.unknown(id)),
-    })
-}
-
-/// Writes the client-visible view of an open transaction.
-pub fn write_view(writer: &mut Writer, view: &View) {
-    write_pointer(writer, &view.pointer);
-    write_participants(writer, &view.participants);
-    writer.option(view.decision, write_decision);
-    writer.u64(view.age_ms);
-    writer.u32(view.keys);
-}
-
-/// Reads the client-visible view of an open transaction.
-pub fn read_view(reader: &mut Reader) -> Result<View> {
-    Ok(View {
-        pointer: read_pointer(reader)?,
-        participants: read_participants(reader)?,
-        decision: reader.option(read_decision)?,
-        age_ms: reader.u64()?,
-        keys: reader.u32()?,
-    })
-}
-
-/// Writes the state of one attempt.
-pub fn write_known(writer: &mut Writer, known: &Known) {
-    match known {
-        Known::Open(view) => {
-            writer.u8(1);
-            write_view(writer, view);
-        }
-        Known::Finished(finished) => {
-            writer.u8(2);
-            write_finished(writer, finished);
-        }
-    }
-}
-
-/// Reads the state of one attempt.
-pub fn read_known(reader: &mut Reader) -> Result<Known> {
-    Ok(match reader.u8()? {
-        1 => Known::Open(read_view(reader)?),
-        2 => Known::Finished(read_finished(reader)?),
-        id => return Err(reader.unknown(id)),
-    })
-}
+#[cfg(test)]
+#[path = "../../old/partition_txn_codec.rs"]
+pub(crate) mod old;

@@ -6,8 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::codec::{Reader, Result, Writer};
-use crate::partition::txn::codec::{read_decision, read_id, write_decision, write_id};
+use crate::codec::{Codec, Reader, Result, Writer};
 use crate::partition::txn::command::{Decision, Id};
 
 /// First byte of the key.
@@ -53,8 +52,8 @@ pub(super) fn append(record: &mut BytesMut, id: &Id, decision: Decision) {
         record.put_u8(VERSION);
     }
     let mut writer = Writer::after(std::mem::take(record));
-    write_id(&mut writer, id);
-    write_decision(&mut writer, decision);
+    Id::write(&mut writer, id);
+    Decision::write(&mut writer, &decision);
     *record = writer.into_buffer();
 }
 
@@ -64,7 +63,7 @@ pub(super) fn decode(record: Bytes) -> Result<Vec<(Id, Decision)>> {
     reader.version(VERSION)?;
     let mut outcomes = Vec::new();
     while reader.remaining() > 0 {
-        outcomes.push((read_id(&mut reader)?, read_decision(&mut reader)?));
+        outcomes.push((Id::read(&mut reader)?, Decision::read(&mut reader)?));
     }
     Ok(outcomes)
 }

@@ -3,14 +3,12 @@
 use annulus_types::id::PartitionId;
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
-use crate::partition::txn::codec::{
-    read_decision, read_digest, read_part, read_participants, read_results, write_decision, write_part,
-    write_participants, write_results,
-};
+use crate::codec::{RecordFormat, Result, encodings};
+use crate::partition::txn::codec::{KeptResults, Participants};
 use crate::partition::txn::command::{Decision, Part};
 
-const VERSION: u8 = 1;
+const OPEN: RecordFormat = RecordFormat { what: "open transaction", version: 1, usual_bytes: 256 };
+const FINISHED: RecordFormat = RecordFormat { what: "finished transaction", version: 1, usual_bytes: 64 };
 
 /// An open attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,72 +50,37 @@ pub struct FinishedRecord {
     pub(super) deadline_ms: u64,
 }
 
+encodings! {
+    struct OpenRecord {
+        priority: u64, digest: [u8; 32], anchor: PartitionId, participants: Participants, since_ms: u64, state: State,
+    }
+    enum State {
+        1 => Prepared { index: u64, holds: bool, part: Part },
+        2 => Decided { decision: Decision, results: Option<KeptResults> },
+    }
+    struct FinishedRecord { decision: Decision, digest: [u8; 32], results: Option<KeptResults>, deadline_ms: u64 }
+}
+
 impl OpenRecord {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut writer = Writer::with_capacity(256);
-        writer.u8(VERSION);
-        writer.u64(self.priority);
-        writer.raw(&self.digest);
-        writer.u32(self.anchor.0);
-        write_participants(&mut writer, &self.participants);
-        writer.u64(self.since_ms);
-        match &self.state {
-            State::Prepared { index, holds, part } => {
-                writer.u8(1);
-                writer.u64(*index);
-                writer.bool(*holds);
-                write_part(&mut writer, part);
-            }
-            State::Decided { decision, results } => {
-                writer.u8(2);
-                write_decision(&mut writer, *decision);
-                write_results(&mut writer, results.as_ref());
-            }
-        }
-        writer.finish()
+        OPEN.encode(self)
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self> {
-        let mut reader = Reader::new(bytes, "open transaction");
-        reader.version(VERSION)?;
-        let record = Self {
-            priority: reader.u64()?,
-            digest: read_digest(&mut reader)?,
-            anchor: PartitionId(reader.u32()?),
-            participants: read_participants(&mut reader)?,
-            since_ms: reader.u64()?,
-            state: match reader.u8()? {
-                1 => State::Prepared { index: reader.u64()?, holds: reader.bool()?, part: read_part(&mut reader)? },
-                2 => State::Decided { decision: read_decision(&mut reader)?, results: read_results(&mut reader)? },
-                id => return Err(reader.unknown(id)),
-            },
-        };
-        reader.end()?;
-        Ok(record)
+        OPEN.decode(bytes)
     }
 }
 
 impl FinishedRecord {
     pub(super) fn encode(&self) -> Bytes {
-        let mut writer = Writer::with_capacity(64);
-        writer.u8(VERSION);
-        write_decision(&mut writer, self.decision);
-        writer.raw(&self.digest);
-        write_results(&mut writer, self.results.as_ref());
-        writer.u64(self.deadline_ms);
-        writer.finish()
+        FINISHED.encode(self)
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self> {
-        let mut reader = Reader::new(bytes, "finished transaction");
-        reader.version(VERSION)?;
-        let record = Self {
-            decision: read_decision(&mut reader)?,
-            digest: read_digest(&mut reader)?,
-            results: read_results(&mut reader)?,
-            deadline_ms: reader.u64()?,
-        };
-        reader.end()?;
-        Ok(record)
+        FINISHED.decode(bytes)
     }
 }
+
+#[cfg(test)]
+#[path = "../../old/partition_txn_record.rs"]
+pub(crate) mod old;
