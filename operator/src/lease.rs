@@ -252,9 +252,6 @@ pub fn stale_fence_message(namespace: &str, name: &str, generation: u64) -> Stri
     )
 }
 
-#[doc(hidden)]
-pub use self::stale_fence_message as outspoken;
-
 #[cfg(test)]
 mod tests {
     use annulus_fake_kubernetes::Cluster;

@@ -132,12 +132,12 @@ async fn operate(
     health.metrics.set_leads(true);
     let fence = held.generation;
 
-    let (changed, changes) = mpsc::channel(CHANGES);
-    let (security_changed, security_changes) = mpsc::channel(CHANGES);
-    let (backups_changed, backup_changes) = mpsc::channel(CHANGES);
-    let (keyspaces_changed, keyspace_changes) = mpsc::channel(CHANGES);
-    let (queues, further) = ([&changed, &security_changed], [&backups_changed, &keyspaces_changed].map(Some));
-    let caches = watches::start_all(&client, &settings.namespaces, queues, further, &health.troubles);
+    let (clusters, changes) = mpsc::channel(CHANGES);
+    let (security, security_changes) = mpsc::channel(CHANGES);
+    let (backups, backup_changes) = mpsc::channel(CHANGES);
+    let (keyspaces, keyspace_changes) = mpsc::channel(CHANGES);
+    let queues = watches::Queues { clusters, security, backups, keyspaces };
+    let caches = watches::start(&client, &settings.namespaces, &queues, &health.troubles);
     let counted = caches.clone();
     let reporter = Reporter { controller: "annulus-operator".to_owned(), instance: Some(settings.identity.clone()) };
     let certificates_client = client.clone();
@@ -166,7 +166,7 @@ async fn operate(
         () = queue::run(security_changes, |key| limited("security", security::reconcile, &context, key)) => None,
         () = queue::run(backup_changes, |key| limited("backup", backups::reconcile, &context, key)) => None,
         () = queue::run(keyspace_changes, |key| limited("keyspace", keyspaces::reconcile, &context, key)) => None,
-        () = follow_signer(&context, &security_changed) => None,
+        () = follow_signer(&context, &queues.security) => None,
         () = keeping => None,
     };
     health.metrics.set_leads(false);

@@ -243,6 +243,3 @@ pub fn explain(error: &apply::Error) -> String {
      operator's version"
     )
 }
-
-#[doc(hidden)]
-pub use self::explain as told;

@@ -19,9 +19,6 @@ pub struct RequestLabels {
     pub resource: String,
 }
 
-#[doc(hidden)]
-pub use self::RequestLabels as Asked;
-
 /// Request counters by verb and resource.
 pub type Requests = Family<RequestLabels, Counter>;
 

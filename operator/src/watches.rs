@@ -28,48 +28,24 @@ use crate::keyspace_resources::store_of;
 use crate::queue::Key;
 use crate::troubles::Troubles;
 
-/// Starts all watches and returns their caches. Empty `namespaces` means all. Changed clusters are sent to `changed`
-/// for the main rounds and to `security_changed` for the security rounds.
-pub fn start(
-    client: &Client,
-    namespaces: &BTreeSet<String>,
-    changed: &mpsc::Sender<Key>,
-    security_changed: &mpsc::Sender<Key>,
-    troubles: &Troubles,
-) -> Caches {
-    start_with_backups(client, namespaces, changed, security_changed, None, troubles)
+/// The queue of each kind of round. The watches send the stores that need such a round.
+pub(crate) struct Queues {
+    pub(crate) clusters: mpsc::Sender<Key>,
+    pub(crate) security: mpsc::Sender<Key>,
+    pub(crate) backups: mpsc::Sender<Key>,
+    pub(crate) keyspaces: mpsc::Sender<Key>,
 }
 
-/// Like [`start`], and also sends the stores whose backups need a round to `backups_changed`.
-pub fn start_with_backups(
-    client: &Client,
-    namespaces: &BTreeSet<String>,
-    changed: &mpsc::Sender<Key>,
-    security_changed: &mpsc::Sender<Key>,
-    backups_changed: Option<&mpsc::Sender<Key>>,
-    troubles: &Troubles,
-) -> Caches {
-    start_all(client, namespaces, [changed, security_changed], [backups_changed, None], troubles)
-}
-
-/// Like [`start_with_backups`], with one more queue for the stores whose keyspaces need a round.
-pub(crate) fn start_all(
-    client: &Client,
-    namespaces: &BTreeSet<String>,
-    [changed, security_changed]: [&mpsc::Sender<Key>; 2],
-    [backups_changed, keyspaces_changed]: [Option<&mpsc::Sender<Key>>; 2],
-    troubles: &Troubles,
-) -> Caches {
-    let watch = Watch { client, namespaces, queues: std::slice::from_ref(changed), troubles };
-    let queues = Vec::from_iter(
-        [changed, security_changed].into_iter().chain(backups_changed).chain(keyspaces_changed).cloned(),
-    );
-    let all = Watch { queues: &queues, ..watch };
-    let (backup_queues, keyspace_troubles) = (Vec::from_iter(backups_changed.cloned()), Troubles::default());
-    let keyspace_queues = Vec::from_iter(keyspaces_changed.into_iter().chain([security_changed]).cloned());
+/// Starts all watches and returns their caches. Empty `namespaces` means all.
+pub(crate) fn start(client: &Client, namespaces: &BTreeSet<String>, queues: &Queues, troubles: &Troubles) -> Caches {
+    let watch = Watch { client, namespaces, queues: std::slice::from_ref(&queues.clusters), troubles };
+    let all_queues = [&queues.clusters, &queues.security, &queues.backups, &queues.keyspaces].map(Clone::clone);
+    let all = Watch { queues: &all_queues, ..watch };
+    let keyspace_troubles = Troubles::default();
+    let keyspace_queues = [queues.keyspaces.clone(), queues.security.clone()];
     let keyspaces = Watch { queues: &keyspace_queues, troubles: &keyspace_troubles, ..watch };
-    let backups = Watch { queues: &backup_queues, troubles: &Troubles::default(), ..watch };
-    let security = Watch { queues: std::slice::from_ref(security_changed), ..watch };
+    let backups = Watch { queues: std::slice::from_ref(&queues.backups), troubles: &Troubles::default(), ..watch };
+    let security = Watch { queues: std::slice::from_ref(&queues.security), ..watch };
     let access_troubles = Troubles::default();
     Caches {
         clusters: all.clusters(),

@@ -52,9 +52,6 @@ trait Member:
 impl Member for Pod {}
 impl Member for PersistentVolumeClaim {}
 
-#[doc(hidden)]
-pub use self::Executor as Hands;
-
 /// Executes `plan` for the cluster `resource`. New objects are built from `facts`.
 pub async fn apply(
     executor: &Executor<'_>,

@@ -166,7 +166,3 @@ pub fn read_pem(text: &[u8]) -> Vec<Der> {
     let blocks = Pem::iter_from_buffer(text).map_while(Result::ok);
     blocks.filter(|block| block.label == "CERTIFICATE").map(|block| block.contents).collect()
 }
-
-// The former name, kept for compatibility.
-#[doc(hidden)]
-pub use TRUST_DELAY_S as HEARD_S;

@@ -281,7 +281,3 @@ fn log_message(step: &Step) -> &'static str {
         Step::Wait(_) => "there is nothing to do",
     }
 }
-
-// The former name, kept for compatibility.
-#[doc(hidden)]
-pub use WebhookObjects as Places;

@@ -385,7 +385,3 @@ fn sidecar(rules: &Rules, endpoint: &str, options: &Options) -> Value {
     }
     container
 }
-
-// The former name, kept for compatibility.
-#[doc(hidden)]
-pub use decide as judged;

@@ -369,7 +369,3 @@ impl Spec {
         self.init_containers.as_ref().map(|all| all.0.as_slice()).unwrap_or_default()
     }
 }
-
-// The former name, kept for compatibility.
-#[doc(hidden)]
-pub use KnownKeys as Words;

@@ -313,7 +313,3 @@ fn image(rules: &Rules, text: &str) -> Result<String, Refusal> {
     }
     Ok(text.to_owned())
 }
-
-// The former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{Requested as Asked, requested as asked};

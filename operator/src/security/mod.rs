@@ -42,9 +42,6 @@ mod timing;
 mod tokens;
 mod verdict;
 
-#[doc(hidden)]
-pub use self::blocker as hindrance;
-
 pub use objects::is_managed;
 pub use round::{reconcile, remove};
 pub use state::State;
