@@ -11,7 +11,7 @@ use super::changes::{Step, Wait};
 use super::create::zone;
 use super::damage::Damaged;
 use super::gate::Gate;
-use super::quorum::{holders_of_lost, is_heard};
+use super::quorum::{is_reachable, members_of_partitions_without_quorum};
 use super::room::{Held, room_for};
 use super::stranded;
 use crate::addresses;
@@ -223,9 +223,9 @@ impl Membership {
 /// Chooses the removals to postpone after the store rejected the member list: members of partitions without a quorum,
 /// or else all. The other changes are retried without them.
 fn held_by_refusal(observed: &Observed, view: &StoreView, leaves: &[MemberSpec], refused: &Refused) -> Option<Held> {
-    let of_lost = holders_of_lost(observed, view);
+    let without_quorum = members_of_partitions_without_quorum(observed, view);
     let all: BTreeSet<MemberId> = leaves.iter().filter_map(|spec| spec.id.parse().ok()).collect();
-    let mut ids: BTreeSet<MemberId> = all.intersection(&of_lost).copied().collect();
+    let mut ids: BTreeSet<MemberId> = all.intersection(&without_quorum).copied().collect();
     if ids.is_empty() || observed.refused(Step::SET_MEMBERS).count() > 1 {
         ids = all;
     }
@@ -247,7 +247,8 @@ pub(super) struct MemberListUpdate {
 
 /// Returns whether a member is reachable and has a pod and a volume.
 fn is_healthy(observed: &Observed, member: &PlannedMember) -> bool {
-    is_heard(member) && observed.members.get(&member.name).is_some_and(|actual| actual.has_volume() && actual.has_pod())
+    is_reachable(member)
+        && observed.members.get(&member.name).is_some_and(|actual| actual.has_volume() && actual.has_pod())
 }
 
 /// Chooses `count` members to remove. In order of preference: named in the annotation, drained or marked for draining,
@@ -266,7 +267,7 @@ fn victims<'a>(observed: &Observed, parts: &Classified<'a>, remaining: &[&'a str
             let ordinal = observed.members.get(*name).map_or(u64::MAX, |member| member.ordinal);
             let in_zone = zones[member.zone.as_str()];
             let holds = member.state != MemberState::Draining && !observed.cluster.drain.contains(*name);
-            (named, holds, is_heard(member), usize::MAX - in_zone, member.replicas, u64::MAX - ordinal)
+            (named, holds, is_reachable(member), usize::MAX - in_zone, member.replicas, u64::MAX - ordinal)
         };
         victims.extend(left.iter().copied().min_by_key(rank));
     }

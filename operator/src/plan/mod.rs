@@ -51,7 +51,7 @@ pub use damage::Damaged;
 pub use gate::{Gate, Passes};
 pub use growth::{Growth, growth};
 pub use objects::last_ordinal;
-pub use quorum::{HEARD_MS, at_risk, is_heard, lasts};
+pub use quorum::{PartitionsAtRisk, is_reachable, is_stable_voter, partitions_at_risk};
 pub use rebalance::uneven;
 pub use replace::due_s as replacement_due_s;
 

@@ -7,7 +7,7 @@ use annulus_client::admin::PlannedMember;
 
 use super::damage::Damaged;
 use super::membership::staying;
-use super::quorum::is_heard;
+use super::quorum::is_reachable;
 use super::roll;
 use crate::model::{Member, Observed, StoreView};
 
@@ -40,7 +40,7 @@ pub(super) fn next<'a>(observed: &Observed, view: &'a StoreView) -> Option<(&'a 
     let members = staying(view);
     let is_well = |member: &&PlannedMember| {
         let actual = observed.members.get(&member.name);
-        member.state == MemberState::Active && is_heard(member) && actual.is_some_and(Member::is_settled)
+        member.state == MemberState::Active && is_reachable(member) && actual.is_some_and(Member::is_settled)
     };
     let is_quiet = view.plan.settled
         && cluster.drain.is_empty()

@@ -8,7 +8,7 @@ use annulus_client::admin::PlannedMember;
 use super::changes::{Step, Wait};
 use super::gate::Gate;
 use super::membership::staying;
-use super::quorum::{holders_of_lost, is_heard};
+use super::quorum::{is_reachable, members_of_partitions_without_quorum};
 use crate::model::{Observed, StoreView};
 
 /// Lost members.
@@ -29,7 +29,7 @@ pub(super) struct Gone {
 pub(super) fn gone(observed: &Observed, view: &StoreView) -> Gone {
     let replacement = &observed.cluster.spec.replacement;
     let staying = staying(view);
-    let missing = staying.iter().filter(|member| !is_heard(member)).count();
+    let missing = staying.iter().filter(|member| !is_reachable(member)).count();
     let gone: Vec<&PlannedMember> = staying
         .iter()
         .copied()
@@ -54,11 +54,11 @@ pub(super) fn gone(observed: &Observed, view: &StoreView) -> Gone {
         gone.into_iter().partition(|member| member.state == MemberState::Joining);
     // Members that still serve from a terminating claim are less urgent.
     let serves = |member: &&PlannedMember| {
-        is_heard(member) && observed.members.get(&member.name).is_some_and(|actual| actual.has_pod())
+        is_reachable(member) && observed.members.get(&member.name).is_some_and(|actual| actual.has_pod())
     };
     // Members whose removal the store rejects come last, so that they do not block the others.
     let is_refused = observed.refused(Step::SET_MEMBERS).next().is_some();
-    let stuck = if is_refused { holders_of_lost(observed, view) } else { BTreeSet::new() };
+    let stuck = if is_refused { members_of_partitions_without_quorum(observed, view) } else { BTreeSet::new() };
     settled.sort_by_key(|member| (stuck.contains(&member.id), serves(member)));
     let replaced = joining.iter().chain(settled.iter().take(allowed)).map(|member| member.name.clone()).collect();
     let wait = settled.get(allowed).map(|member| {
@@ -73,7 +73,7 @@ pub(super) fn gone(observed: &Observed, view: &StoreView) -> Gone {
 
 /// Returns the number of replacements that may start now.
 fn allowed_replacements(observed: &Observed, view: &StoreView) -> usize {
-    let is_replaced = |member: &PlannedMember| !is_heard(member) || has_lost_volume(observed, member);
+    let is_replaced = |member: &PlannedMember| !is_reachable(member) || has_lost_volume(observed, member);
     let leaving = view.plan.members.iter().filter(|member| member.state == MemberState::Leaving && is_replaced(member));
     let limit = usize::try_from(observed.cluster.spec.replacement.max_concurrent).unwrap_or_default();
     limit.saturating_sub(leaving.count())
@@ -101,9 +101,9 @@ pub fn due_s(observed: &Observed, view: &StoreView, member: &PlannedMember) -> O
     let since_s = observed.cluster.known.get(&member.name)?.unheard_since_s?;
     let is_possible = !observed.cluster.spec.paused
         && (member.state == MemberState::Joining || allowed_replacements(observed, view) > 0)
-        && staying.iter().filter(|member| !is_heard(member)).count() * 2 < staying.len()
+        && staying.iter().filter(|member| !is_reachable(member)).count() * 2 < staying.len()
         && !would_fail_again(observed, member);
-    let is_lost = !is_heard(member) && member.state != MemberState::Leaving;
+    let is_lost = !is_reachable(member) && member.state != MemberState::Leaving;
     (is_possible && is_lost).then(|| since_s.saturating_add(replacement.after_seconds.into()))
 }
 

@@ -7,7 +7,7 @@ use super::damage::Damaged;
 use super::gate::Gate;
 use super::membership::staying;
 use super::objects::is_outdated;
-use super::quorum::{is_heard, lost_without};
+use super::quorum::{is_reachable, partition_that_needs};
 use super::reasons::{pod_problem, why_unheard};
 use crate::model::{Member, Observed, StoreView};
 
@@ -16,7 +16,8 @@ pub(super) fn next<'a>(observed: &'a Observed, view: &'a StoreView) -> Option<(&
     let members = view.plan.members.iter().filter_map(|member| Some((member, observed.members.get(&member.name)?)));
     let outdated =
         members.filter(|(_, actual)| is_outdated(observed, actual) && actual.has_pod() && actual.has_volume());
-    outdated.min_by_key(|(member, actual)| (actual.is_ready() && is_heard(member), member.leads > 0, actual.ordinal))
+    outdated
+        .min_by_key(|(member, actual)| (actual.is_ready() && is_reachable(member), member.leads > 0, actual.ordinal))
 }
 
 /// Returns the step that restarts the next member, or the reason to wait. No voter restarts during a replacement,
@@ -24,12 +25,13 @@ pub(super) fn next<'a>(observed: &'a Observed, view: &'a StoreView) -> Option<(&
 pub(super) fn step(observed: &Observed, view: &StoreView, is_replacing: bool) -> Result<Option<Step>, Wait> {
     let Some((victim, actual)) = next(observed, view) else { return Ok(None) };
     let Some(pod) = &actual.pod else { return Ok(None) };
-    let may_vote = actual.is_ready() || is_heard(victim);
+    let may_vote = actual.is_ready() || is_reachable(victim);
     if is_replacing && may_vote {
         return Ok(None);
     }
-    let is_healthy =
-        |member: &PlannedMember| is_heard(member) && observed.members.get(&member.name).is_some_and(Member::is_settled);
+    let is_healthy = |member: &PlannedMember| {
+        is_reachable(member) && observed.members.get(&member.name).is_some_and(Member::is_settled)
+    };
     // A member that is not ready skips these checks. Otherwise a pod that cannot start would block the change that
     // fixes it. It may still vote, so the quorum check below applies.
     if actual.is_ready() {
@@ -45,7 +47,7 @@ pub(super) fn step(observed: &Observed, view: &StoreView, is_replacing: bool) ->
         let message = format!("no member has reported the assignments of epoch {} yet", view.plan.epoch);
         return Err(Wait::new(Gate::MovesUnderWay, Some(&victim.name), message));
     }
-    if let Some(partition) = lost_without(view, victim.id, is_healthy).filter(|_| may_vote) {
+    if let Some(partition) = partition_that_needs(view, victim.id, is_healthy).filter(|_| may_vote) {
         let message = format!(
             "partition {partition} would have no quorum while {} restarts; waiting until its other members are \
              ready",
@@ -88,7 +90,7 @@ fn check_others_healthy(observed: &Observed, view: &StoreView, victim: &PlannedM
             };
             return Err(Wait::new(Gate::MemberNotReady, Some(&other.name), format!("{why}; {what}")));
         }
-        let why = if !is_heard(other) {
+        let why = if !is_reachable(other) {
             Some(why_unheard(observed, other))
         } else if other.epoch != Some(view.plan.epoch) {
             Some(format!("{} has not reported epoch {} of the map yet", other.name, view.plan.epoch))

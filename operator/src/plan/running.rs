@@ -15,7 +15,7 @@ use super::damage::Damaged;
 use super::gate::Gate;
 use super::membership::{self, Membership};
 use super::objects::{create_members, ensure_objects};
-use super::quorum::is_heard;
+use super::quorum::is_reachable;
 use super::reasons::{pod_problem, why_new_is_silent, why_terminating, why_unheard};
 use super::{rebalance, replace, replicas, roll, stranded};
 use crate::model::{Member, Observed, Pod, StoreView, Volume};
@@ -118,7 +118,7 @@ fn drain(observed: &Observed, view: &StoreView) -> Result<Option<Step>, Wait> {
     if let Some(refused) = observed.refused(Step::DRAIN).next() {
         return Err(Wait::refused(refused, &[&member.name], &format!("draining {}", member.name)));
     }
-    if is_heard(member) {
+    if is_reachable(member) {
         Damaged::of(observed, view).check(member.id, &format!("draining {}", member.name))?;
     }
     Ok(Some(Step::Drain { member: member.name.clone() }))
@@ -179,7 +179,7 @@ fn why_unhealthy(observed: &Observed, view: &StoreView, member: &PlannedMember) 
                 format!("pod {} is stopping and will be recreated", member.name),
             ));
         }
-        Some(_) if is_ready && is_heard(member) => return None,
+        Some(_) if is_ready && is_reachable(member) => return None,
         Some(_) if is_ready => (Gate::MemberBehind, why_unheard(observed, member)),
         Some(pod) => {
             let why = pod_problem(pod).map_or_else(|| format!("pod {} is not ready", member.name), str::to_owned);
@@ -226,6 +226,6 @@ fn evictable(observed: &Observed, view: &StoreView, plan: &Plan) -> u32 {
     let staying = membership::staying(view);
     let is_healthy = |actual: &Member| actual.is_settled() && actual.has_volume();
     let all_healthy =
-        staying.iter().all(|member| is_heard(member) && observed.members.get(&member.name).is_some_and(is_healthy));
+        staying.iter().all(|member| is_reachable(member) && observed.members.get(&member.name).is_some_and(is_healthy));
     u32::from(is_quiet && all_healthy && Damaged::of(observed, view).is_empty())
 }

@@ -14,7 +14,7 @@ use super::description::describe;
 use super::integrity::{describe_damage, describe_disputes, describe_last_check, describe_volumes, is_recent};
 use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
-use crate::plan::{Action, Damaged, Gate, Growth, Passes, Plan, at_risk, growth, uneven};
+use crate::plan::{Action, Damaged, Gate, Growth, PartitionsAtRisk, Passes, Plan, growth, partitions_at_risk, uneven};
 use crate::security::blocker::Reason;
 use crate::validate::Problem;
 
@@ -47,14 +47,14 @@ pub(super) fn conditions(
     before: &StorageClusterStatus,
 ) -> Vec<Condition> {
     let view = observed.store_view();
-    let (lost, last) = view.map(|view| at_risk(observed, view)).unwrap_or_default();
+    let at_risk = view.map(|view| partitions_at_risk(observed, view)).unwrap_or_default();
     let findings = [
-        available(observed, view, lost, before),
+        available(observed, view, at_risk.without_quorum, before),
         progressing(plan, problems, failure),
         degraded(observed, status),
         ring_balanced(view),
         zones_balanced(observed, view),
-        quorum_at_risk(observed, view, lost, last),
+        quorum_at_risk(observed, view, at_risk),
         disk_pressure(observed, before),
         data_intact(observed, status.integrity.as_ref()),
         scale_down_blocked(plan, problems),
@@ -231,10 +231,10 @@ fn zones_balanced(observed: &Observed, view: Option<&StoreView>) -> Finding {
 
 /// With `replicationFactor: 1` the condition is False, because the user chose that risk and a permanent alert would be
 /// ignored.
-fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, last: usize) -> Finding {
+fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, at_risk: PartitionsAtRisk) -> Finding {
     let kind = "QuorumAtRisk";
     let Some(view) = view else { return Finding::unknown(kind, NO_REPORT) };
-    if lost == 0 && last == 0 {
+    if at_risk.without_quorum == 0 && at_risk.without_spare_voter == 0 {
         return if view.replication_factor() == 1 && observed.cluster.spec.replication_factor > 1 {
             let message =
                 "each partition has only one replica, until there are enough members for spec.replicationFactor";
@@ -252,8 +252,8 @@ fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, la
         damaged.names().filter(|name| !names.contains(name)).map(|name| format!("the damaged replicas of {name}"));
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).chain(damaged).take(NAMED).collect();
     let names = if names.is_empty() { "some members".to_owned() } else { names.join(", ") };
-    if lost > 0 {
-        let lost = partitions(lost, "has", "have");
+    if at_risk.without_quorum > 0 {
+        let lost = partitions(at_risk.without_quorum, "has", "have");
         let message = format!(
             "{lost} no quorum and can't be read or written: bring back {names}. If their volumes are \
              permanently lost, run `{}`",
@@ -261,11 +261,11 @@ fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, la
         );
         return Finding::new(kind, true, "QuorumLost", message);
     }
-    let last = partitions(last, "would lose its quorum", "would lose their quorum");
+    let risk = partitions(at_risk.without_spare_voter, "would lose its quorum", "would lose their quorum");
     let message = if only_restart {
-        format!("{names} is restarting; until it is ready, {last} if one more member fails")
+        format!("{names} is restarting; until it is ready, {risk} if one more member fails")
     } else {
-        format!("{last} if one more member fails; not ready or not reachable: {names}")
+        format!("{risk} if one more member fails; not ready or not reachable: {names}")
     };
     Finding::new(kind, true, "NoneToSpare", message)
 }

@@ -9,7 +9,7 @@ use annulus_crds::storage_cluster::{DiskStatus, MemberStatus};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::model::{Member, Observed, START_SECONDS, StoreView, TroubleKind};
-use crate::plan::{is_heard, lasts, replacement_due_s};
+use crate::plan::{is_reachable, is_stable_voter, replacement_due_s};
 
 pub(super) fn members(
     observed: &Observed,
@@ -111,7 +111,7 @@ fn partitions(view: &StoreView, id: MemberId) -> (i64, i64) {
 /// its report.
 fn is_missing(member: &PlannedMember, actual: &Member) -> bool {
     let is_well = actual.is_ready() && actual.answer.is_some();
-    !is_heard(member) && !is_well
+    !is_reachable(member) && !is_well
 }
 
 /// Writes current disk usage into the status.
@@ -212,8 +212,9 @@ fn state(
 /// Returns the names of unhealthy members, and whether all of them are only restarting.
 pub fn restarting<'a>(observed: &'a Observed, view: &'a StoreView) -> (Vec<&'a str>, bool) {
     let staying = view.plan.members.iter().filter(|member| member.state != MemberState::Leaving);
-    let unready = staying
-        .filter(|member| !observed.members.get(&member.name).is_some_and(|actual| lasts(actual) && is_heard(member)));
+    let unready = staying.filter(|member| {
+        !observed.members.get(&member.name).is_some_and(|actual| is_stable_voter(actual) && is_reachable(member))
+    });
     let names: Vec<&str> = unready.map(|member| member.name.as_str()).collect();
     let restarts = |name: &&str| {
         let actual =

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 use annulus_operator::model::{Member, START_SECONDS};
-use annulus_operator::plan::{Action, Gate, Step, at_risk, plan};
+use annulus_operator::plan::{Action, Gate, PartitionsAtRisk, Step, partitions_at_risk, plan};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use serde_json::json;
@@ -324,13 +324,14 @@ fn reachable_but_unready_member_puts_quorums_at_risk() {
     let world = running_world(json!({"partitions": 8}));
     let mut observed = world.observe();
     let view = observed.store_view().unwrap().clone();
-    assert_eq!(at_risk(&observed, &view), (0, 0));
+    assert_eq!(partitions_at_risk(&observed, &view), PartitionsAtRisk::default());
     let name = world.names()[0].clone();
     observed.members.get_mut(&name).unwrap().pod.as_mut().unwrap().is_ready = false;
-    assert_eq!(at_risk(&observed, &view), (0, 8), "every partition still has a quorum");
+    let expected = PartitionsAtRisk { without_quorum: 0, without_spare_voter: 8 };
+    assert_eq!(partitions_at_risk(&observed, &view), expected, "every partition still has a quorum");
     // Kubernetes cannot know the readiness of a pod on an unreachable node.
     observed.members.get_mut(&name).unwrap().pod.as_mut().unwrap().node_is_down = true;
-    assert_eq!(at_risk(&observed, &view), (0, 0));
+    assert_eq!(partitions_at_risk(&observed, &view), PartitionsAtRisk::default());
 }
 
 #[test]
