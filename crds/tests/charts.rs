@@ -549,7 +549,7 @@ fn members_are_not_reported_lost_while_the_store_is_available() {
 
 #[test]
 fn the_alerts_about_damage_use_metrics_of_the_operator() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../operator/src/integrity_metrics.rs");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../operator/src/metrics/integrity.rs");
     let (source, documents) = (std::fs::read_to_string(source).unwrap(), rendered(EVERYTHING));
     for name in ["AnnulusDamageNotRepaired", "AnnulusDamageFound", "AnnulusPartitionDisputed", "AnnulusCheckOverdue"] {
         let alert = alerts(&documents).iter().find(|alert| alert["alert"] == name).expect(name);

@@ -1,15 +1,13 @@
-//! The input that the main rounds, the security rounds and the backup rounds share.
+//! The input that all kinds of rounds share.
 
 use std::sync::Arc;
 
-use annulus_crds::StorageCluster;
+use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use kube::runtime::events::Recorder;
 
-use crate::caches::Caches;
+use crate::kubernetes::caches::Caches;
 use crate::metrics::Metrics;
-use crate::observe::Defaults;
-use crate::security::state::State;
 use crate::stores::Stores;
 
 /// Clients and state that all rounds share.
@@ -22,13 +20,25 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// The generation of the operator's lease.
     pub fence: u64,
-    /// Certificates and keys, which the security rounds keep current.
-    pub security: Arc<State>,
 }
 
-impl Context {
-    /// Returns a client with the credentials for this store, for use in one round.
-    pub fn stores_of(&self, resource: &StorageCluster) -> Arc<dyn Stores> {
-        Arc::clone(&self.stores).with_credentials(self.security.credentials(resource))
+/// Operator settings that apply to all clusters.
+#[derive(Clone)]
+pub struct Defaults {
+    /// Image of members if the StorageCluster does not set one.
+    pub node_image: String,
+    /// The operator's namespace, which has the keys of the CAs.
+    pub operator_namespace: String,
+    /// Whether every store gets a NetworkPolicy for its peer and admin ports.
+    pub isolates_members: bool,
+    /// Whether pods name no user, because the platform assigns one.
+    pub omits_user: bool,
+    /// Tests replace the clock.
+    pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+}
+
+impl Defaults {
+    pub(crate) fn now_s(&self) -> i64 {
+        (self.clock)().as_second()
     }
 }

@@ -9,8 +9,8 @@ use annulus_tls::ServerTls;
 use bytes::Bytes;
 use http::StatusCode;
 
+use crate::kubernetes::troubles::Troubles;
 use crate::metrics::Metrics;
-use crate::troubles::Troubles;
 
 /// State that the endpoints report.
 #[derive(Clone)]

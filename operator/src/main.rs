@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use annulus_operator::inject::Injection;
 use annulus_operator::inject::keeper::WebhookObjects;
 use annulus_operator::inject::request::{Missing, Rules};
-use annulus_operator::inject::sidecars::VERSION;
+use annulus_operator::kubernetes::sidecars::VERSION;
 use annulus_operator::operate::{self, Settings};
 use annulus_operator::text::chain;
 use annulus_tls::{Pem, ServerTls};

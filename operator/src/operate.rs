@@ -8,29 +8,25 @@ use std::time::Duration;
 use futures_util::future::{self, Either};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::Timestamp;
+use kube::Client;
 use kube::api::Api;
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::ObjectRef;
-use kube::{Client, ResourceExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::backups;
-use crate::context::Context;
+use crate::context::{Context, Defaults};
 use crate::health::{self, Health};
 use crate::inject::{self, Injection};
-use crate::keyspaces;
-use crate::lease::{self, Leases};
+use crate::kubernetes::lease::{self, Leases};
+use crate::kubernetes::troubles::Troubles;
+use crate::kubernetes::{requests, watches};
 use crate::metrics::Metrics;
-use crate::observe::Defaults;
 use crate::queue::{self, Key, Outcome};
-use crate::reconcile::reconcile;
-use crate::requests;
 use crate::security::{self, discovery};
 use crate::stores::{Http, Stores};
 use crate::text::chain;
-use crate::troubles::Troubles;
-use crate::watches;
+use crate::{backups, clusters, keyspaces};
 
 /// Capacity of the change channel. Watches block while it is full.
 const CHANGES: usize = 1024;
@@ -138,9 +134,7 @@ async fn operate(
     let (keyspaces, keyspace_changes) = mpsc::channel(CHANGES);
     let queues = watches::Queues { clusters, security, backups, keyspaces };
     let caches = watches::start(&client, &settings.namespaces, &queues, &health.troubles);
-    let counted = caches.clone();
     let reporter = Reporter { controller: "annulus-operator".to_owned(), instance: Some(settings.identity.clone()) };
-    let certificates_client = client.clone();
     let context = Context {
         recorder: Recorder::new(client.clone(), reporter),
         client,
@@ -148,13 +142,17 @@ async fn operate(
         stores,
         metrics: Arc::clone(&health.metrics),
         defaults: defaults(&settings),
-        security: Arc::default(),
         fence,
     };
-    let fenced = Notify::new();
-    let working = queue::run(changes, |key| round(&context, &fenced, key));
-    let keeping = inject::keep(&certificates_client, settings.injection.as_ref(), &health, wake);
-    let counting = inject::missing::count(&certificates_client, settings.injection.as_ref(), &counted);
+    let (security, fenced) = (security::State::default(), Notify::new());
+    let working = queue::run(changes, |key| round(&context, &security, &fenced, key));
+    let security_round =
+        |key| limited("security", key, async |key| security::reconcile(&context, &security, key).await);
+    let backup_round = |key| limited("backup", key, async |key| backups::reconcile(&context, key).await);
+    let keyspace_round =
+        |key| limited("keyspace", key, async |key| keyspaces::reconcile(&context, &security, key).await);
+    let keeping = inject::keep(&context.client, settings.injection.as_ref(), &health, wake);
+    let counting = inject::missing::count(&context.client, settings.injection.as_ref(), &context.caches);
     let ended = tokio::select! {
         () = &mut stop => None,
         () = counting => None,
@@ -163,10 +161,10 @@ async fn operate(
             Some(lease::stale_fence_message(&settings.lease_namespace, &settings.lease_name, fence))
         }
         () = working => None,
-        () = queue::run(security_changes, |key| limited("security", security::reconcile, &context, key)) => None,
-        () = queue::run(backup_changes, |key| limited("backup", backups::reconcile, &context, key)) => None,
-        () = queue::run(keyspace_changes, |key| limited("keyspace", keyspaces::reconcile, &context, key)) => None,
-        () = follow_signer(&context, &queues.security) => None,
+        () = queue::run(security_changes, security_round) => None,
+        () = queue::run(backup_changes, backup_round) => None,
+        () = queue::run(keyspace_changes, keyspace_round) => None,
+        () = follow_signer(&context, &security, &queues.security) => None,
         () = keeping => None,
     };
     health.metrics.set_leads(false);
@@ -191,11 +189,11 @@ fn defaults(settings: &Settings) -> Defaults {
 }
 
 /// Reads the API server's keys regularly, and starts a security round for all stores when they change.
-async fn follow_signer(context: &Context, changed: &mpsc::Sender<Key>) {
+async fn follow_signer(context: &Context, security: &security::State, changed: &mpsc::Sender<Key>) {
     loop {
-        if context.security.set_signer(discovery::read(&context.client).await) {
+        if security.set_signer(discovery::read(&context.client).await) {
             for cluster in context.caches.clusters.state() {
-                if changed.send((cluster.namespace().unwrap_or_default(), cluster.name_any())).await.is_err() {
+                if changed.send(Key::of(&cluster)).await.is_err() {
                     return;
                 }
             }
@@ -205,25 +203,25 @@ async fn follow_signer(context: &Context, changed: &mpsc::Sender<Key>) {
 }
 
 /// Runs a round within the time limit.
-async fn limited(kind: &str, round: impl AsyncFn(&Context, &Key) -> Outcome, context: &Context, key: Key) -> Outcome {
-    timeout(ROUND_LIMIT, round(context, &key)).await.unwrap_or_else(|_| {
-        tracing::warn!(namespace = key.0, cluster = key.1, "the {kind} round timed out; retrying");
+async fn limited(kind: &str, key: Key, round: impl AsyncFnOnce(&Key) -> Outcome) -> Outcome {
+    timeout(ROUND_LIMIT, round(&key)).await.unwrap_or_else(|_| {
+        tracing::warn!(namespace = key.namespace, cluster = key.name, "the {kind} round timed out; retrying");
         Outcome::Failed
     })
 }
 
-async fn round(context: &Context, fenced: &Notify, key: Key) -> Outcome {
-    let (namespace, name) = &key;
+async fn round(context: &Context, security: &security::State, fenced: &Notify, key: Key) -> Outcome {
+    let Key { namespace, name } = &key;
     let Some(resource) = context.caches.clusters.get(&ObjectRef::new(name).within(namespace)) else {
         context.metrics.forget(&key);
         return Outcome::Gone;
     };
     // Without its certificate, a new operator would report a healthy store as unreachable.
-    if security::is_managed(&resource) && !context.security.is_loaded(&resource) {
+    if security::is_managed(&resource) && !security.is_loaded(&resource) {
         return Outcome::Again(CREDENTIALS_WAIT);
     }
     let began = Instant::now();
-    let ended = timeout(ROUND_LIMIT, reconcile(context, &resource)).await;
+    let ended = timeout(ROUND_LIMIT, clusters::reconcile(context, security, &resource)).await;
     context.metrics.round(&key, began.elapsed(), !matches!(ended, Ok(Ok(_))));
     match ended {
         Ok(Ok(round)) => Outcome::Again(round.again),

@@ -13,12 +13,29 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::time::Duration;
 
+use annulus_crds::StorageCluster;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use kube::ResourceExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// A cluster: its namespace and its name.
-pub type Key = (String, String);
+/// Identifies a StorageCluster, which does not have to exist.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Key {
+    pub namespace: String,
+    pub name: String,
+}
+
+impl Key {
+    /// Returns the key of the cluster `name` in `namespace`.
+    pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
+        Self { namespace: namespace.into(), name: name.into() }
+    }
+
+    pub(crate) fn of(cluster: &StorageCluster) -> Self {
+        Self::new(cluster.namespace().unwrap_or_default(), cluster.name_any())
+    }
+}
 
 /// Maximum number of concurrent rounds.
 const CONCURRENCY: usize = 16;
@@ -106,7 +123,7 @@ mod tests {
     use super::*;
 
     fn key(name: &str) -> Key {
-        ("default".to_owned(), name.to_owned())
+        Key::new("default", name)
     }
 
     #[tokio::test(start_paused = true)]
@@ -116,8 +133,8 @@ mod tests {
         sender.send(key("bad")).await.unwrap();
         sender.send(key("good")).await.unwrap();
         let work = |key: Key| {
-            rounds.lock().unwrap().push((key.1.clone(), began.elapsed().as_millis()));
-            async move { if key.1 == "bad" { Outcome::Failed } else { Outcome::Again(Duration::from_secs(5)) } }
+            rounds.lock().unwrap().push((key.name.clone(), began.elapsed().as_millis()));
+            async move { if key.name == "bad" { Outcome::Failed } else { Outcome::Again(Duration::from_secs(5)) } }
         };
         let stop = async {
             tokio::time::sleep(Duration::from_secs(11)).await;

@@ -74,7 +74,7 @@ RARE = {
     ),
     "annulus_txn_recoveries_total": Rare("Members", "counter", {"decision"}, "node/member/server/src/metrics.rs", "Recoveries of"),
     "annulus_operator_cluster_disputed_partition": Rare(
-        "Operator", "gauge", {"namespace", "cluster", "partition", "members"}, "operator/src/integrity_metrics.rs", "1 for a partition"
+        "Operator", "gauge", {"namespace", "cluster", "partition", "members"}, "operator/src/metrics/integrity.rs", "1 for a partition"
     ),
 }
 

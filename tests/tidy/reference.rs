@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use annulus_api::problem::Kind;
 use annulus_crds::storage_cluster::Settings;
 use annulus_node::config::{self, Config, Partial, SETTINGS};
-use annulus_operator::plan::Gate;
+use annulus_operator::clusters::plan::{Gate};
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
@@ -124,7 +124,7 @@ fn troubleshooting_explains_every_alert() {
 /// The types and reasons of conditions are the CamelCase string literals in the file that computes them.
 #[test]
 fn troubleshooting_explains_every_condition_and_reason() {
-    let source = page("operator/src/status/conditions.rs");
+    let source = page("operator/src/clusters/status/conditions.rs");
     let is_name = |text: &&str| text.starts_with(char::is_uppercase) && text.chars().all(char::is_alphabetic);
     let names = source.split('"').filter(is_name).chain([annulus_crds::security::CONDITION]);
     assert_contains("docs/troubleshooting.md", names.map(str::to_owned));

@@ -9,12 +9,12 @@ use annulus_crds::backup::{Location, Progress, Restore, phases};
 use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupSpec, StorageCluster};
 use kube::ResourceExt;
 
-use super::awaited::{awaits_final_backup, awaits_restore};
 use super::backup::is_settled;
 use super::job;
 use super::outcome::{Run, State, Step, starting};
 use super::report::{self, Cause, RETRY_AFTER_S};
 use super::store::Store;
+use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
 
 fn progress(phase: &str, cause: Cause) -> Progress {
     Progress { phase: phase.to_owned(), reason: cause.reason.to_owned(), message: cause.message, ..Progress::default() }

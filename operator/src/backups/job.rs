@@ -99,13 +99,14 @@ impl Task {
     where
         K: Resource<DynamicType = ()>,
     {
-        self.named_job((owner, self.job_name(owner)), store, location, options, omits_user)
+        self.named_job(owner, &self.job_name(owner), store, location, options, omits_user)
     }
 
     /// Like [`Self::job`], for a resource in another namespace than the owner.
     pub(crate) fn named_job(
         self,
-        (owner, name): (&impl Resource<DynamicType = ()>, String),
+        owner: &impl Resource<DynamicType = ()>,
+        name: &str,
         store: &Store,
         location: &Location,
         options: &[String],
@@ -115,7 +116,7 @@ impl Task {
         let mut ours = job_pod_selector(&store.name);
         ours.insert(labels::MANAGED_BY.to_owned(), labels::MANAGER.to_owned());
         ours.insert(labels::COMPONENT.to_owned(), CONTAINER.to_owned());
-        ours.insert(JOB_LABEL.to_owned(), name.clone());
+        ours.insert(JOB_LABEL.to_owned(), name.to_owned());
         let mut spec = json!({"template": {
             "metadata": {
                 "labels": merge_with_ours(&location.pod_labels, ours.clone()),

@@ -23,12 +23,10 @@
 //!
 //! The members' certificate would also open the peer port. A ServiceAccount token has only the right `admin`, and expires.
 
-pub mod awaited;
 mod backup;
 pub(crate) mod cluster;
 mod cron;
 pub(crate) mod job;
-pub mod metrics;
 pub(crate) mod outcome;
 pub(crate) mod report;
 pub(crate) mod requests;

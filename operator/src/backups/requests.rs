@@ -24,7 +24,7 @@ use super::outcome::{Run, Step, Stranded};
 use super::report::Cause;
 use super::store::Store;
 use crate::context::Context;
-use crate::observe::is_node_down;
+use crate::kubernetes::nodes::is_node_down;
 use crate::resources::field_managers;
 use crate::text::chain;
 

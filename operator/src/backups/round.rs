@@ -14,18 +14,18 @@ use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
 use serde_json::json;
 
-use super::awaited::awaits_restore;
 use super::job::{PROBE_PORT, Task};
-use super::metrics::Sample;
 use super::outcome::{Run, State, Step};
 use super::report::{self, Cause, RECONCILING, STALLED};
 use super::requests::{Object, Requests, rejected};
 use super::store::Store;
 use super::{backup, cluster, schedule};
 use crate::context::Context;
-use crate::events;
-use crate::observe::address;
+use crate::custom_resources::backups::awaits_restore;
+use crate::kubernetes::events;
+use crate::metrics::backups::Sample;
 use crate::queue::{Key, Outcome};
+use crate::stores::address;
 use crate::text::chain;
 
 /// Time until the next round while a Job exists or is needed. Jobs and Secrets are polled.
@@ -44,7 +44,7 @@ type Again = kube::Result<Option<Duration>>;
 
 /// Runs one round. The store does not have to exist.
 pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
-    let ((namespace, name), caches) = (key, &context.caches);
+    let (Key { namespace, name }, caches) = (key, &context.caches);
     if !caches.clusters.is_complete() {
         return Outcome::Again(BUSY);
     }

@@ -12,10 +12,10 @@ use kube::ResourceExt;
 
 use super::backup::{DATA_REMOVED, REMOVAL_FAILED, is_deleting};
 use super::cron::Times;
-use super::metrics::Sample;
 use super::outcome::{Run, State, Step, starting};
 use super::report::{self, Cause, STALLED, seconds};
 use super::{retention, verification};
+use crate::metrics::backups::Sample;
 
 pub(super) const READY: &str = "Ready";
 pub(super) const ARCHIVING: &str = "Archiving";

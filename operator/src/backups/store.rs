@@ -5,8 +5,8 @@ use annulus_crds::security::TlsMembers;
 use annulus_crds::storage_cluster::{PodTemplate, PullPolicy};
 use kube::ResourceExt;
 
-use super::awaited::awaits_restore;
 use super::report::Cause;
+use crate::custom_resources::backups::awaits_restore;
 use crate::security::blocker::Reason;
 
 /// The properties of a store that its Jobs need.

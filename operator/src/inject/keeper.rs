@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::certificates::{Der, Kept, Step, decide, read_pem};
 use super::issue::{self, Pair, belongs};
+use crate::kubernetes::troubles::Troubles;
 use crate::text::chain;
-use crate::troubles::Troubles;
 
 const SECRET_TYPE: &str = "kubernetes.io/tls";
 const AUTHORITIES: &str = "ca.crt";

@@ -8,12 +8,7 @@ use super::pod::Pod;
 use super::request::{Refusal, Requested, Store, quoted};
 
 /// Returns the store of a keyspace. `spec` is that of the resource, and `other` is what the pod requests without it.
-pub(super) fn store(
-    namespace: &str,
-    pod: &Pod,
-    (name, spec): (&str, &Value),
-    other: &Requested,
-) -> Result<Store, Refusal> {
+pub(super) fn store(namespace: &str, pod: &Pod, name: &str, spec: &Value, other: &Requested) -> Result<Store, Refusal> {
     let reference = spec["cluster"].as_str().unwrap_or_default();
     let (cluster, cluster_namespace) = split_reference(reference, namespace);
     let store = Store { name: cluster.to_owned(), namespace: cluster_namespace.to_owned() };

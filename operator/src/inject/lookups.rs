@@ -74,7 +74,7 @@ impl Lookups {
             Ok(Requested::NamespacesDefault) => by_default(namespace, label.as_deref()),
             requested => requested,
         };
-        Ok(match other.and_then(|other| keyspace::store(namespace, pod, (name, &found.data["spec"]), &other)) {
+        Ok(match other.and_then(|other| keyspace::store(namespace, pod, name, &found.data["spec"], &other)) {
             Ok(store) => decide(&self.rules, namespace, pod, &store, self.found(namespace, &store).await?),
             Err(refusal) => Outcome::Refused(refusal),
         })

@@ -19,9 +19,9 @@ use tokio::time::sleep;
 use super::Injection;
 use super::pod::Pod;
 use super::request::{Requested, Rules, by_default, requested};
-use super::sidecars::RUNNING;
-use crate::caches::{Caches, Counts};
-use crate::keyspace_resources::store_of;
+use crate::custom_resources::keyspaces::store_of;
+use crate::kubernetes::caches::{Caches, Counts};
+use crate::kubernetes::sidecars::RUNNING;
 use crate::queue::Key;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ fn usable_clusters(rules: &Rules, clusters: &[Arc<StorageCluster>]) -> BTreeMap<
     for cluster in clusters {
         let own = cluster.namespace().unwrap_or_default();
         for namespace in cluster.spec.access.namespaces.iter().chain([&own]).filter(|name| rules.watches(name)) {
-            usable.entry(namespace.clone()).or_default().insert((own.clone(), cluster.name_any()));
+            usable.entry(namespace.clone()).or_default().insert(Key::of(cluster));
         }
     }
     usable
@@ -98,7 +98,7 @@ fn lacks(
         requested => requested,
     };
     match wanted {
-        Ok(Requested::Cluster(store)) => Some((store.namespace, store.name)),
+        Ok(Requested::Cluster(store)) => Some(Key::new(store.namespace, store.name)),
         Ok(Requested::Keyspace(name)) => keyspace(&name),
         _ => None,
     }
@@ -110,7 +110,7 @@ mod tests {
     use crate::inject::tests::{NAMESPACE, rules};
 
     fn demo_of(namespace: &str) -> Option<Key> {
-        Some((namespace.to_owned(), "demo".to_owned()))
+        Some(Key::new(namespace, "demo"))
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //!                 Secret ─── watch ────┘ ◀── keeper ◀── certificates: plans the next step
 //! ```
 //!
-//! `pod`, `request`, `patch`, `credentials`, `certificates` and `sidecars` are pure. Every replica serves the webhook.
+//! `pod`, `request`, `patch`, `credentials` and `certificates` are pure. Every replica serves the webhook.
 //! Only the leader rotates certificates.
 //!
 //! # Invariants
@@ -47,7 +47,6 @@ pub mod pod;
 pub mod request;
 pub mod review;
 pub mod server;
-pub mod sidecars;
 #[cfg(test)]
 mod tests;
 
@@ -66,7 +65,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use crate::health::Health;
-use crate::watches::explained;
+use crate::kubernetes::watches::explained;
 use keeper::{Keeper, SERVING, SERVING_KEY, WebhookObjects};
 use request::Rules;
 use server::Certificate;

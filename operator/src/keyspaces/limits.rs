@@ -11,7 +11,7 @@ use annulus_types::keyspace::{HISTORY_MS, QUOTA_BYTES, Settings};
 use kube::ResourceExt;
 
 use crate::backups::report::Cause;
-use crate::keyspace_resources::{is_admitted, name_in_store};
+use crate::custom_resources::keyspaces::{is_admitted, name_in_store};
 
 /// The room of all keyspaces by their names, including those that a restore will create.
 pub(super) struct Quotas(BTreeMap<String, Room>);

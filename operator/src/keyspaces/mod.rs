@@ -19,7 +19,6 @@
 //! Its Job has the right `admin`, and the credentials of the store's backups. So only the store's owner decides what it runs.
 
 mod limits;
-pub mod metrics;
 mod orphans;
 mod restore;
 mod round;

@@ -16,21 +16,22 @@ use crate::queue::Key;
 use crate::text::chain;
 
 /// Returns whether all requests have succeeded. `resources` are those of the store.
-pub(super) async fn stop(context: &Context, (namespace, store): &Key, resources: &[Arc<StorageKeyspace>]) -> bool {
+pub(super) async fn stop(context: &Context, store: &Key, resources: &[Arc<StorageKeyspace>]) -> bool {
     if !context.caches.keyspaces.is_complete() {
         return true;
     }
     // The operator may not list Jobs, so it finds them by their pods.
     let mut pods = context.caches.pods.state();
     pods.retain(|it| {
-        it.metadata.namespace.as_ref() == Some(namespace) && it.labels().get(labels::INSTANCE) == Some(store)
+        it.metadata.namespace.as_ref() == Some(&store.namespace)
+            && it.labels().get(labels::INSTANCE) == Some(&store.name)
     });
     let names = pods.iter().filter_map(|pod| pod.labels().get(JOB_LABEL));
     let mut names = BTreeSet::from_iter(names.filter(|name| Task::RestoreKeyspace.has_job_name(name)));
     for resource in resources {
         names.remove(&Task::RestoreKeyspace.job_name(&**resource));
     }
-    let (requests, mut has_succeeded) = (Requests { context, namespace }, true);
+    let (requests, mut has_succeeded) = (Requests { context, namespace: &store.namespace }, true);
     for job in names {
         let stopping =
             async { requests.take(requests.run(job, None).await?.and_then(|run| run.stop()).as_ref(), None).await };

@@ -22,7 +22,7 @@ use crate::backups::cluster;
 use crate::backups::job::digest;
 use crate::backups::outcome::{Run, State, Step, starting};
 use crate::backups::report::{self, Cause, RETRY_AFTER_S};
-use crate::keyspace_resources::{is_bound, name_in_store};
+use crate::custom_resources::keyspaces::{is_bound, name_in_store};
 
 /// Time after which a replacement fails if it is not running.
 const START_WITHIN_S: i64 = 600;

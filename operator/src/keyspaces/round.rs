@@ -23,10 +23,11 @@ use crate::backups::report::{self, Cause};
 use crate::backups::requests::Requests;
 use crate::backups::store::Store;
 use crate::context::Context;
-use crate::events;
-use crate::keyspace_resources::{is_admitted, is_bound, name_in_store, of_store};
+use crate::custom_resources::keyspaces::{is_admitted, is_bound, name_in_store};
+use crate::kubernetes::events;
 use crate::queue::{Key, Outcome};
 use crate::resources::field_managers;
+use crate::security;
 use crate::stores::{self, KeyspaceAction, NodeAddress, Stores};
 use crate::text::chain;
 
@@ -48,6 +49,7 @@ enum Stop {
 
 struct Round<'a> {
     context: &'a Context,
+    security: &'a security::State,
     key: &'a Key,
     cluster: Option<Arc<StorageCluster>>,
     /// The members, or the reason why they can't be used.
@@ -65,23 +67,23 @@ struct Members {
 }
 
 /// Runs one round. The store does not have to exist.
-pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
-    let mut resources = of_store(&context.caches, key);
-    let cluster = context.caches.clusters.get(&ObjectRef::new(&key.1).within(&key.0));
+pub async fn reconcile(context: &Context, security: &security::State, key: &Key) -> Outcome {
+    let mut resources = context.caches.keyspaces_of(key);
+    let cluster = context.caches.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace));
     let mut has_failed = !orphans::stop(context, key, &resources).await;
     if resources.is_empty() {
         context.metrics.keyspaces().record(key, &[]);
         return if has_failed { Outcome::Failed } else { Outcome::Gone };
     }
     // A new operator must not report a healthy keyspace as pending.
-    let is_starting =
-        cluster.as_ref().is_some_and(|it| crate::security::is_managed(it) && context.security.addresses(it).is_none());
+    let is_starting = cluster.as_ref().is_some_and(|it| security::is_managed(it) && security.addresses(it).is_none());
     if !context.caches.clusters.is_complete() || is_starting {
         return Outcome::Again(BUSY);
     }
-    let store = members(context, key, cluster.as_ref()).await;
+    let store = members(context, security, key, cluster.as_ref()).await;
     let quotas = Quotas::of(store.as_ref().map_or(&[], |store| &store.list.keyspaces));
-    let mut round = Round { context, key, cluster, store, quotas, now_s: (context.defaults.clock)().as_second() };
+    let mut round =
+        Round { context, security, key, cluster, store, quotas, now_s: (context.defaults.clock)().as_second() };
     // Accepted resources come first, so that a new one can't take the room of a keyspace that is being restored.
     resources.sort_by_key(|resource| !is_bound(resource));
     let (mut statuses, mut again) = (Vec::new(), QUIET);
@@ -120,29 +122,31 @@ fn delay(resource: &StorageKeyspace, status: &StorageKeyspaceStatus) -> Duration
 /// Checks that the store can have such keyspaces, and lists its keyspaces.
 async fn members(
     context: &Context,
-    (namespace, name): &Key,
+    security: &security::State,
+    key: &Key,
     cluster: Option<&Arc<StorageCluster>>,
 ) -> Result<Members, Cause> {
     let Some(cluster) = cluster else {
         let message = format!(
-            "the operator finds no StorageCluster {name} in namespace {namespace}: create it, or correct spec.cluster"
+            "the operator finds no StorageCluster {} in namespace {}: create it, or correct spec.cluster",
+            key.name, key.namespace
         );
         return Err(Cause::new("ClusterNotFound", message));
     };
-    Store::with_data(name, Some(cluster))?;
+    Store::with_data(&key.name, Some(cluster))?;
     let status = cluster.status.clone().unwrap_or_default();
-    let security = status.security.unwrap_or_default();
+    let in_effect = status.security.unwrap_or_default();
     if status.format_level.is_some_and(|level| i64::from(level) < MIN_LEVEL) {
         let message =
             format!("the store needs format level {MIN_LEVEL}: its owner must set spec.image to a newer release");
         return Err(Cause::new("ImageTooOld", message));
     }
-    if security.tls_members != TlsMembers::Required || security.tls_clients == TlsClients::Off {
+    if in_effect.tls_members != TlsMembers::Required || in_effect.tls_clients == TlsClients::Off {
         let message =
             "the store needs spec.tls.members: Required, and spec.tls.clients other than Off; see its status.security";
         return Err(Cause::new("TlsOff", message));
     }
-    let (stores, at) = (context.stores_of(cluster), context.security.addresses(cluster).unwrap_or_default());
+    let (stores, at) = (security.client(&context.stores, cluster), security.addresses(cluster).unwrap_or_default());
     let list = if at.is_empty() {
         Err(stores::Error::Unreachable("no member responds".to_owned()))
     } else {
@@ -167,8 +171,7 @@ impl Round<'_> {
             Err(Stop::Outdated) => return Ok(None),
             Err(Stop::Kubernetes(error)) => return Err(error),
         }
-        finding.access =
-            self.cluster.as_ref().and_then(|cluster| self.context.security.keyspace_access(cluster, &resource));
+        finding.access = self.cluster.as_ref().and_then(|cluster| self.security.keyspace_access(cluster, &resource));
         let (before, status) = (resource.status.clone().unwrap_or_default(), finding.status(&resource, self.now_s));
         if status != before {
             let applied = json!({
@@ -236,7 +239,7 @@ impl Round<'_> {
         quota_bytes: u64,
     ) -> Result<KeyspaceRestoreStatus, Stop> {
         self.refresh(resource).await?;
-        let (wanted, (namespace, name)) = (resource.spec.restore.clone().unwrap_or_default(), self.key);
+        let (wanted, Key { namespace, name }) = (resource.spec.restore.clone().unwrap_or_default(), self.key);
         let id = store.send(resource, KeyspaceAction::Get).await?.and_then(|keyspace| keyspace.id);
         let Some(status) = restore::current(resource).cloned() else {
             return Ok(restore::begin(resource, &wanted, id, self.now_s));
@@ -250,8 +253,8 @@ impl Round<'_> {
             (Store::of(&store.cluster).map_err(Stop::Wait)?, Task::RestoreKeyspace.job_name(&*resource));
         let job = restore::source(&wanted, &schedules, &backups).map(|(location, mut options)| {
             options.extend(restore::options(resource, &status, id, quota_bytes));
-            let (owner, omits_user) = ((&*store.cluster, job_name.clone()), self.context.defaults.omits_user);
-            (Task::RestoreKeyspace.named_job(owner, &target, &location, &options, omits_user), location)
+            let (owner, omits_user) = (&*store.cluster, self.context.defaults.omits_user);
+            (Task::RestoreKeyspace.named_job(owner, &job_name, &target, &location, &options, omits_user), location)
         });
         let wanted_job = job.as_ref().ok().map(|(job, _)| job);
         let run = self.requests().run(&job_name, wanted_job).await?;
@@ -363,7 +366,7 @@ impl Round<'_> {
     }
 
     fn requests(&self) -> Requests<'_> {
-        Requests { context: self.context, namespace: &self.key.0 }
+        Requests { context: self.context, namespace: &self.key.namespace }
     }
 }
 

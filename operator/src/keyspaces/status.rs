@@ -7,7 +7,7 @@ use annulus_crds::{StorageKeyspace, StorageKeyspaceStatus};
 use kube::ResourceExt;
 
 use crate::backups::report::{self, Cause};
-use crate::keyspace_resources::name_in_store;
+use crate::custom_resources::keyspaces::name_in_store;
 use crate::text::shortened;
 
 pub(super) const ACCEPTED: &str = "Accepted";

@@ -32,7 +32,7 @@ use annulus_crds::{StorageCluster, StorageClusterSpec, annotations, labels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use kube::Resource;
 
-use crate::security::settings::Settings;
+use crate::custom_resources::security_settings::Settings;
 
 pub use name::{MemberName, last_of_names, member_name, new_members, was_made};
 

@@ -9,7 +9,7 @@ use kube::ResourceExt;
 
 use super::blocker::Blocker;
 use super::objects::{CONCURRENCY, Objects, failed};
-use crate::caches::Cache;
+use crate::kubernetes::caches::Cache;
 
 /// Writes the bundle to all namespaces, and deletes it from those that are no longer listed. A failure affects only its namespace.
 pub(super) async fn publish(objects: &Objects<'_>, cache: &Cache<ConfigMap>, bundle: &str) -> Vec<Blocker> {

@@ -50,7 +50,8 @@ pub(super) async fn load(objects: &Objects<'_>, issuer: &IssuerRef, request: &Re
 pub(super) async fn client(
     objects: &Objects<'_>,
     request: &Request,
-    (role, user): (&str, &str),
+    role: &str,
+    user: &str,
     ca: &str,
 ) -> Result<Issued, Blocker> {
     let issuer = objects.resource.spec.tls.issuer_ref.as_ref();

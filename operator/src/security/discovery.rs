@@ -9,14 +9,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use crate::kubernetes::requests::{OPENID_CONFIGURATION_PATH, OPENID_KEYS_PATH};
 use crate::text::chain;
 
 /// Time between two reads.
 pub const INTERVAL: Duration = Duration::from_secs(60);
-/// Path of the document with the issuer.
-pub const CONFIGURATION_PATH: &str = "/.well-known/openid-configuration";
-/// Path of the keys. The operator never follows the document's `jwks_uri`, which can name any host.
-pub const KEYS_PATH: &str = "/openid/v1/jwks";
 const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The signer of ServiceAccount tokens.
@@ -36,8 +33,8 @@ pub async fn read(client: &Client) -> Result<Signer, String> {
     struct KeySet {
         keys: Vec<Jwk>,
     }
-    let Configuration { issuer } = get(client, CONFIGURATION_PATH).await?;
-    let KeySet { mut keys } = get(client, KEYS_PATH).await?;
+    let Configuration { issuer } = get(client, OPENID_CONFIGURATION_PATH).await?;
+    let KeySet { mut keys } = get(client, OPENID_KEYS_PATH).await?;
     if issuer.is_empty() || keys.is_empty() {
         return Err("the API server returns no issuer or no keys".to_owned());
     }

@@ -10,7 +10,7 @@ use annulus_crds::{StorageCluster, StorageKeyspace};
 use kube::ResourceExt;
 
 use super::blocker::{Blocker, Reason};
-use crate::keyspace_resources::name_in_store;
+use crate::custom_resources::keyspaces::name_in_store;
 use crate::stores::{NodeAddress, Stores};
 
 /// Start of the names of these rules. The rule of a StorageAccess has only one slash.
@@ -55,7 +55,9 @@ fn compose(
 
 /// Updates the store. Returns the version of the policy, and whether it has rules of resources.
 pub(super) async fn write(
-    (stores, at, fence): (&dyn Stores, &[NodeAddress], u64),
+    stores: &dyn Stores,
+    at: &[NodeAddress],
+    fence: u64,
     store: &StorageCluster,
     resources: Option<&[Arc<StorageKeyspace>]>,
 ) -> Result<(u64, bool), Blocker> {

@@ -146,7 +146,7 @@ impl Inputs<'_> {
         let Self { objects, request, installed, source, is_trusted, now_s } = *self;
         let Source::Operator { authority, .. } = source else {
             let role = cert_manager::client_role(&resource.uid().unwrap_or_default());
-            let issued = cert_manager::client(objects, request, (&role, user), source.ca()).await?;
+            let issued = cert_manager::client(objects, request, &role, user, source.ca()).await?;
             let is_new = issued.pair.common_name().as_deref() == Some(user) && issued.ca == source.ca();
             return match existing.filter(|pair| leaf(pair).is_some_and(|it| it.not_after_s > now_s)) {
                 Some(pair) if pair != issued.pair && !(is_new && is_trusted) => Ok((pair, false)),

@@ -16,10 +16,9 @@ use tokio::time::{Instant, timeout_at};
 use super::blocker::{Blocker, Reason, listed};
 use super::certificates::Installed;
 use super::objects::{Objects, annotation};
-use crate::caches::Cache;
-use crate::observe::address;
+use crate::kubernetes::caches::Cache;
 use crate::resources::{ADMIN_PORT, CLIENT_PORT, pod};
-use crate::stores::{NodeAddress, Stores};
+use crate::stores::{NodeAddress, Stores, address};
 
 const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 /// Time that a round waits for the next response. It is short, because a lost member must not delay access rules.

@@ -5,7 +5,7 @@
 //!                                     ▲
 //!                                  members: fingerprints and versions in use
 //!                                     ▼
-//!  rules, limits, tokens, discovery, settings ─▶ policy, limits_and_audit, keyspace_rules ─▶ the store ─▶ report, access_status
+//!  rules, limits, tokens, discovery ─▶ policy, limits_and_audit, keyspace_rules ─▶ the store ─▶ report, access_status
 //! ```
 //!
 //! These rounds have their own queue, so a revocation never waits for a rolling update or a lost member. They never
@@ -36,8 +36,7 @@ mod report;
 mod request;
 mod round;
 mod rules;
-pub mod settings;
-pub(crate) mod state;
+mod state;
 mod timing;
 mod tokens;
 mod verdict;

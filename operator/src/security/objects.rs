@@ -20,10 +20,10 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::blocker::{Blocker, Reason};
-use crate::backups::awaited::awaits_final_backup;
-use crate::caches::Cache;
+use crate::custom_resources::backups::awaits_final_backup;
+use crate::kubernetes::caches::Cache;
+use crate::kubernetes::subset::is_within;
 use crate::resources::{cluster_labels, field_managers, owned};
-use crate::subset::is_within;
 use crate::text::chain;
 
 /// Number of requests that one round sends at the same time.

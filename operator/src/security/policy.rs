@@ -9,9 +9,9 @@ use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
 use super::objects::Objects;
 use super::rules;
-use super::settings::Settings;
 use super::tokens::Tokens;
 use super::verdict::Verdict;
+use crate::custom_resources::security_settings::Settings;
 use crate::stores::{self, NodeAddress, Stores};
 
 /// The name has no slash, so it cannot collide with the rule of a StorageAccess.

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::blocker::{Blocker, Reason, listed};
 use super::objects::Objects;
-use super::settings::Settings;
 use super::state::Memory;
-use crate::events;
+use crate::custom_resources::security_settings::Settings;
+use crate::kubernetes::events;
 use crate::resources::field_managers;
 use crate::text::shortened;
 
@@ -24,7 +24,8 @@ const MAX_MESSAGES: usize = 3;
 pub(super) fn status(
     objects: &Objects<'_>,
     memory: &Memory,
-    (version, settings): (u64, Settings),
+    version: u64,
+    settings: Settings,
     mut blockers: Vec<Blocker>,
 ) -> (SecurityStatus, Option<Reason>) {
     let (spec, members_behind) = (&objects.resource.spec, memory.members.behind(version));

@@ -20,16 +20,15 @@ use super::limits_and_audit::Wanted;
 use super::objects::{Objects, annotation, is_managed};
 use super::policy::Parts;
 use super::request::Request;
-use super::rules;
-use super::settings::{self, Settings};
-use super::state::{Memory, SecretsRead};
+use super::state::{Memory, SecretsRead, State};
 use super::tokens::Tokens;
 use super::verdict::Verdict;
-use super::{authority, bundles, keyspace_rules, report};
-use crate::caches::Caches;
+use super::{authority, bundles, keyspace_rules, report, rules};
 use crate::context::Context;
-use crate::events;
-use crate::keyspace_resources;
+use crate::custom_resources::keyspaces::has_access;
+use crate::custom_resources::security_settings::{self, Settings};
+use crate::kubernetes::caches::Caches;
+use crate::kubernetes::events;
 use crate::queue::{Key, Outcome};
 use crate::rotation::Step;
 use crate::stores::{self, NodeAddress, Stores};
@@ -48,10 +47,10 @@ const READ_INTERVAL_S: u64 = 60;
 const RETRY_INTERVAL_S: u64 = 5;
 
 /// Runs one security round. The store does not have to exist.
-pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
-    let ((namespace, name), now) = (key, (context.defaults.clock)());
+pub async fn reconcile(context: &Context, state: &State, key: &Key) -> Outcome {
+    let (Key { namespace, name }, now) = (key, (context.defaults.clock)());
     let Some(resource) = context.caches.clusters.get(&ObjectRef::new(name).within(namespace)) else {
-        context.security.forget(key);
+        state.forget(key);
         let all = accesses(&context.caches, name, namespace);
         if context.caches.clusters.is_complete() {
             let findings = all.iter().map(|access| (&**access, Finding::without_store(name, namespace)));
@@ -63,22 +62,23 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
         return Outcome::Again(QUIET);
     }
     let mut blockers = Vec::new();
-    let mut keyspaces = keyspace_resources::of_store(&context.caches, key);
-    keyspaces.retain(|keyspace| keyspace_resources::has_access(&resource, keyspace));
+    let mut keyspaces = context.caches.keyspaces_of(key);
+    keyspaces.retain(|keyspace| has_access(&resource, keyspace));
     let request = Request::new(name, namespace, &resource.spec.tls, &mut blockers);
     let mut round = Round {
         context,
+        state,
         objects: Objects::new(&context.client, &resource, &context.defaults.operator_namespace),
         store_id: resource.status.as_ref().and_then(|status| status.cluster_id.as_deref()),
         request: Request { has_keyspaces: !keyspaces.is_empty(), ..request },
         keyspaces: context.caches.keyspaces.is_complete().then_some(keyspaces),
         wanted: Settings::wanted(&resource.spec),
-        memory: context.security.replace(&resource, Memory::default()),
+        memory: state.replace(&resource, Memory::default()),
         blockers,
         now_s: now.as_second(),
     };
     let again = round.run().await;
-    context.security.replace(&resource, round.memory);
+    state.replace(&resource, round.memory);
     Outcome::Again(again)
 }
 
@@ -119,6 +119,7 @@ fn accesses(caches: &Caches, name: &str, namespace: &str) -> Vec<Arc<StorageAcce
 
 struct Round<'a> {
     context: &'a Context,
+    state: &'a State,
     objects: Objects<'a>,
     store_id: Option<&'a str>,
     request: Request,
@@ -139,7 +140,7 @@ impl Round<'_> {
         if !knows_pods {
             return SOON;
         }
-        let stores = context.stores_of(self.objects.resource);
+        let stores = self.state.client(&context.stores, self.objects.resource);
         let at = self.memory.members.probe(&*stores, self.store_id).await;
         let mut ceilings = Ceilings::of(&self.objects.resource.spec, self.objects.namespace);
         self.blockers.append(&mut ceilings.problems);
@@ -201,9 +202,7 @@ impl Round<'_> {
 
     fn share_connector(&self) {
         let connector = self.memory.certificates.connector(&self.request);
-        self.context
-            .security
-            .update_credentials(self.objects.resource, |it| it.connector = connector.or(it.connector.take()));
+        self.state.update_credentials(self.objects.resource, |it| it.connector = connector.or(it.connector.take()));
     }
 
     fn check_rules(&mut self, ceilings: &Ceilings<'_>) -> Option<Vec<Verdict>> {
@@ -224,7 +223,7 @@ impl Round<'_> {
     }
 
     fn signer(&mut self) -> Option<Signer> {
-        let signer = self.context.security.signer()?;
+        let signer = self.state.signer()?;
         if let Err(cause) = &signer
             && self.wanted.members == MemberTlsStep::Required
         {
@@ -317,7 +316,7 @@ impl Round<'_> {
         let Some(stored) = stored.filter(|stored| stored.version > 0 && !has_none) else { return Ok(()) };
         self.memory.has_no_keyspace_rules = false;
         let (version, has_rules) =
-            keyspace_rules::write((stores, at, self.context.fence), self.objects.resource, self.keyspaces.as_deref())
+            keyspace_rules::write(stores, at, self.context.fence, self.objects.resource, self.keyspaces.as_deref())
                 .await?;
         (stored.version, self.memory.has_no_keyspace_rules) = (stored.version.max(version), !has_rules);
         Ok(())
@@ -357,7 +356,7 @@ impl Round<'_> {
             let result = || self.memory.keyspace_secrets.result(keyspace.metadata.uid.as_ref()?);
             Some((&**keyspace, delay.or(unreadable).cloned().map(Err).or_else(result)?))
         });
-        self.context.security.share(self.objects.resource, Some(at).filter(|_| !has_unchecked), results.collect());
+        self.state.share(self.objects.resource, Some(at).filter(|_| !has_unchecked), results.collect());
     }
 
     /// Returns whether new certificates are being distributed to members or clients.
@@ -418,15 +417,17 @@ impl Round<'_> {
         let Self { context, objects, memory, .. } = self;
         let (version, settings) = match stored {
             Some(stored) => (stored.version, Settings::of_policy(&stored.policy)),
-            None => settings::newest(objects.resource, memory.members.reports(self.store_id)).unwrap_or_default(),
+            None => {
+                security_settings::newest(objects.resource, memory.members.reports(self.store_id)).unwrap_or_default()
+            }
         };
         if stored.is_some() && settings.members == MemberTlsStep::Required {
-            context.security.update_credentials(objects.resource, |credentials| credentials.requires_tls = true);
+            self.state.update_credentials(objects.resource, |credentials| credentials.requires_tls = true);
         }
         let is_changing = self.blockers.iter().any(|blocker| blocker.reason.is_temporary());
-        let (status, reason) = report::status(objects, memory, (version, settings), std::mem::take(&mut self.blockers));
+        let (status, reason) = report::status(objects, memory, version, settings, std::mem::take(&mut self.blockers));
         let is_changing = is_changing || !status.members_behind.is_empty() || reason.is_some_and(Reason::is_temporary);
-        if settings::recorded(objects.resource).is_some_and(|before| *before != status) {
+        if security_settings::recorded(objects.resource).is_some_and(|before| *before != status) {
             memory.changed_s = self.now_s;
         }
         if let Err(error) = report::publish(objects, &context.recorder, &mut memory.pruned, status, reason).await {

@@ -1,7 +1,7 @@
 //! In-memory state of the security rounds. All of it can be read again, so a restart of the operator loses nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use annulus_crds::security::{SecurityStatus, TlsMembers};
 use annulus_crds::{StorageCluster, StorageKeyspace};
@@ -13,10 +13,10 @@ use super::discovery::Signer;
 use super::keyspace_secrets::KeyspaceSecrets;
 use super::limits_and_audit::Wanted;
 use super::members::Members;
-use super::settings;
 use super::tokens::Tokens;
+use crate::custom_resources::security_settings;
 use crate::queue::Key;
-use crate::stores::{Credentials, NodeAddress};
+use crate::stores::{Credentials, NodeAddress, Stores};
 
 /// The state of all stores.
 #[derive(Default)]
@@ -75,7 +75,7 @@ impl State {
 
     fn with_entry<T>(&self, resource: &StorageCluster, change: impl FnOnce(&mut Entry) -> T) -> T {
         let mut inner = self.lock();
-        let entry = inner.stores.entry(key(resource)).or_default();
+        let entry = inner.stores.entry(Key::of(resource)).or_default();
         if entry.uid != resource.metadata.uid {
             *entry = Entry { uid: resource.uid(), ..Entry::default() };
         }
@@ -83,7 +83,12 @@ impl State {
     }
 
     fn loaded(&self, resource: &StorageCluster) -> Option<Credentials> {
-        self.lock().stores.get(&key(resource)).filter(|entry| entry.uid == resource.metadata.uid)?.credentials.clone()
+        self.lock()
+            .stores
+            .get(&Key::of(resource))
+            .filter(|entry| entry.uid == resource.metadata.uid)?
+            .credentials
+            .clone()
     }
 
     /// Whether a round has tried to read the operator's certificate for this store.
@@ -91,17 +96,17 @@ impl State {
         self.loaded(resource).is_some()
     }
 
-    /// The operator's credentials for this store.
-    pub fn credentials(&self, resource: &StorageCluster) -> Credentials {
+    /// Returns a client with the operator's credentials for this store, for use in one round.
+    pub(crate) fn client(&self, stores: &Arc<dyn Stores>, resource: &StorageCluster) -> Arc<dyn Stores> {
         let mut credentials = self.loaded(resource).unwrap_or_default();
         credentials.requires_tls |=
-            settings::recorded(resource).is_some_and(|it| it.tls_members == TlsMembers::Required);
-        credentials
+            security_settings::recorded(resource).is_some_and(|it| it.tls_members == TlsMembers::Required);
+        Arc::clone(stores).with_credentials(credentials)
     }
 
     /// The members that have responded in the last round, if there was one.
     pub(crate) fn addresses(&self, resource: &StorageCluster) -> Option<Vec<NodeAddress>> {
-        self.lock().stores.get(&key(resource)).filter(|entry| entry.uid == resource.metadata.uid)?.addresses.clone()
+        self.lock().stores.get(&Key::of(resource)).filter(|entry| entry.uid == resource.metadata.uid)?.addresses.clone()
     }
 
     /// The expiry of a keyspace's certificate, or the reason and the message why its clients have no access.
@@ -111,7 +116,7 @@ impl State {
         keyspace: &StorageKeyspace,
     ) -> Option<Result<i64, (String, String)>> {
         let (generation, result) =
-            self.lock().stores.get(&key(store))?.keyspaces.get(keyspace.metadata.uid.as_ref()?)?.clone();
+            self.lock().stores.get(&Key::of(store))?.keyspaces.get(keyspace.metadata.uid.as_ref()?)?.clone();
         (generation == keyspace.metadata.generation).then(|| result.map_err(|it| (it.reason.name(), it.message)))
     }
 
@@ -150,8 +155,4 @@ impl State {
     pub(super) fn forget(&self, key: &Key) {
         self.lock().stores.remove(key);
     }
-}
-
-fn key(resource: &StorageCluster) -> Key {
-    (resource.namespace().unwrap_or_default(), resource.name_any())
 }

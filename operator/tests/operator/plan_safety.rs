@@ -8,8 +8,8 @@ use annulus_core::id::GroupId;
 use annulus_crds::quantity;
 use annulus_crds::storage_cluster::WhenScaled;
 use annulus_fake_kubernetes::Cluster;
-use annulus_operator::model::{Observed, Pod};
-use annulus_operator::plan::{Action, Plan, Step};
+use annulus_operator::clusters::model::{Observed, Pod};
+use annulus_operator::clusters::plan::{Action, Plan, Step};
 
 use crate::nodes::{NAMESPACE, Nodes};
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
-use annulus_operator::model::{Member, START_SECONDS};
-use annulus_operator::plan::{Action, Gate, PartitionsAtRisk, Step, partitions_at_risk, plan};
+use annulus_operator::clusters::model::{Member, START_SECONDS};
+use annulus_operator::clusters::plan::{Action, Gate, PartitionsAtRisk, Step, partitions_at_risk, plan};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use serde_json::json;

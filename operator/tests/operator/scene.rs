@@ -5,16 +5,15 @@ use std::sync::Arc;
 use annulus_crds::security::SecurityStatus;
 use annulus_crds::{StorageCluster, StorageClusterStatus};
 use annulus_fake_kubernetes::{Cluster, Session};
-use annulus_operator::backups;
-use annulus_operator::caches::Caches;
-use annulus_operator::context::Context;
-use annulus_operator::keyspaces;
+use annulus_operator::clusters::{Error, Round, reconcile};
+use annulus_operator::context::{Context, Defaults};
+use annulus_operator::kubernetes::caches::Caches;
+use annulus_operator::kubernetes::snapshot::Snapshots;
 use annulus_operator::metrics::Metrics;
-use annulus_operator::observe::Defaults;
-use annulus_operator::reconcile::{Error, Round, reconcile};
+use annulus_operator::queue::Key;
 use annulus_operator::security::{self, discovery};
-use annulus_operator::snapshot::Snapshots;
 use annulus_operator::stores::Stores;
+use annulus_operator::{backups, keyspaces};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::Timestamp;
@@ -225,17 +224,17 @@ impl Scene {
                 clock: Arc::new(move || Timestamp::from_second(clock.now_seconds() + lead_s).unwrap()),
             },
             fence: self.fence,
-            security: self.security.clone().unwrap_or_default(),
             metrics: Arc::clone(&self.metrics),
         };
-        backups::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
-        keyspaces::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
+        let (key, security) = (Key::new(NAMESPACE, NAME), self.security.clone().unwrap_or_default());
+        backups::reconcile(&context, &key).await;
+        keyspaces::reconcile(&context, &security, &key).await;
         let resource = resource?;
         if let Some(state) = &self.security {
             state.set_signer(discovery::read(&context.client).await);
-            security::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
+            security::reconcile(&context, state, &key).await;
         }
-        let ended = reconcile(&context, &resource).await;
+        let ended = reconcile(&context, &security, &resource).await;
         self.nothing_is_lost(&needed);
         Some(ended)
     }

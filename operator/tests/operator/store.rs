@@ -17,8 +17,7 @@ use annulus_core::map::{
     Command, Desired, Intent, Map, Member, MemberState, Reason, Report, Reports, command, plan, planner,
 };
 use annulus_core::time::Instant;
-use annulus_operator::model::StoreView;
-use annulus_operator::stores::Error;
+use annulus_operator::stores::{Error, StoreView};
 use serde_json::json;
 
 use groups::Groups;

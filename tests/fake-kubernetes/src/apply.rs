@@ -22,6 +22,13 @@ pub(crate) enum Operation {
     Update,
 }
 
+/// The field manager of a write. It owns the fields of each subresource separately.
+#[derive(Clone, Copy)]
+pub(crate) struct Manager<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) subresource: Option<&'a str>,
+}
+
 /// A manager and the fields that it owns.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
@@ -33,8 +40,10 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    pub(crate) fn is(&self, manager: &str, operation: Operation, subresource: Option<&str>) -> bool {
-        self.manager == manager && self.operation == operation && self.subresource.as_deref() == subresource
+    pub(crate) fn is(&self, manager: Manager<'_>, operation: Operation) -> bool {
+        self.manager == manager.name
+            && self.operation == operation
+            && self.subresource.as_deref() == manager.subresource
     }
 
     fn entry(&self, kind: Kind) -> Value {
@@ -306,13 +315,7 @@ fn merge_at(kind: Kind, live: &mut Value, applied: &Value, field: &str, in_metad
 }
 
 /// Assigns the changed fields to `manager`, and removes deleted fields from all owners.
-pub(crate) fn updated(
-    kind: Kind,
-    owners: &mut Vec<Owner>,
-    (manager, subresource): (&str, Option<&str>),
-    (old, new): (&Value, &Value),
-    now: &str,
-) {
+pub(crate) fn updated(kind: Kind, owners: &mut Vec<Owner>, manager: Manager<'_>, old: &Value, new: &Value, now: &str) {
     let (before, after) = (fields(kind, old), fields(kind, new));
     let is_item = |path: &Path| path.last().is_some_and(|part| !part.starts_with("f:"));
     let changed: Fields = after
@@ -323,7 +326,7 @@ pub(crate) fn updated(
     let mut found = false;
     for owner in owners.iter_mut() {
         owner.fields.retain(|path| after.contains(path));
-        if owner.is(manager, Operation::Update, subresource) {
+        if owner.is(manager, Operation::Update) {
             found = true;
             if !changed.is_subset(&owner.fields) {
                 now.clone_into(&mut owner.time);
@@ -335,9 +338,9 @@ pub(crate) fn updated(
     }
     if !found && !changed.is_empty() {
         owners.push(Owner {
-            manager: manager.to_owned(),
+            manager: manager.name.to_owned(),
             operation: Operation::Update,
-            subresource: subresource.map(str::to_owned),
+            subresource: manager.subresource.map(str::to_owned),
             fields: changed,
             time: now.to_owned(),
         });
@@ -350,7 +353,7 @@ pub(crate) fn applied(
     kind: Kind,
     live: &Value,
     owners: &[Owner],
-    (manager, subresource): (&str, Option<&str>),
+    manager: Manager<'_>,
     applied: &Value,
     force: bool,
     now: &str,
@@ -358,7 +361,7 @@ pub(crate) fn applied(
     let wanted = fields(kind, applied);
     let mut owners = owners.to_vec();
     let mut conflicts = Vec::new();
-    for owner in owners.iter_mut().filter(|owner| !owner.is(manager, Operation::Apply, subresource)) {
+    for owner in owners.iter_mut().filter(|owner| !owner.is(manager, Operation::Apply)) {
         let contested: Fields = owner
             .fields
             .iter()
@@ -381,7 +384,7 @@ pub(crate) fn applied(
     }
     let mut merged = live.clone();
     merge(kind, &mut merged, applied, false);
-    let mine = owners.iter_mut().find(|owner| owner.is(manager, Operation::Apply, subresource));
+    let mine = owners.iter_mut().find(|owner| owner.is(manager, Operation::Apply));
     let before = match mine {
         Some(mine) => {
             if mine.fields != wanted {
@@ -391,9 +394,9 @@ pub(crate) fn applied(
         }
         None => {
             owners.push(Owner {
-                manager: manager.to_owned(),
+                manager: manager.name.to_owned(),
                 operation: Operation::Apply,
-                subresource: subresource.map(str::to_owned),
+                subresource: manager.subresource.map(str::to_owned),
                 fields: wanted.clone(),
                 time: now.to_owned(),
             });

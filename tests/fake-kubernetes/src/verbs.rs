@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use crate::apply::{self, Owner};
+use crate::apply::{self, Manager, Owner};
 use crate::error::Error;
 use crate::fields::text;
 use crate::resources::{Key, Kind};
@@ -76,8 +76,8 @@ impl Store {
         }
         let object = self.initialize(&key, object, writer.part);
         let mut owners = Vec::new();
-        let by = (writer.manager, writer.part.subresource());
-        apply::updated(kind, &mut owners, by, (&json!({}), &object), &self.now());
+        let by = Manager { name: writer.manager, subresource: writer.part.subresource() };
+        apply::updated(kind, &mut owners, by, &json!({}), &object, &self.now());
         Ok(self.store_new(&key, object, owners))
     }
 
@@ -156,8 +156,8 @@ impl Store {
         if new == *old {
             return Ok(old);
         }
-        let by = (writer.manager, writer.part.subresource());
-        apply::updated(key.kind, &mut owners, by, (&old, &new), &self.now());
+        let by = Manager { name: writer.manager, subresource: writer.part.subresource() };
+        apply::updated(key.kind, &mut owners, by, &old, &new, &self.now());
         self.store_changed(key, &old, new, owners)
     }
 
@@ -176,7 +176,7 @@ impl Store {
         rules::check_name(key)?;
         strip_nulls(&mut applied);
         restrict(key, &mut applied, writer.part);
-        let by = (writer.manager, writer.part.subresource());
+        let by = Manager { name: writer.manager, subresource: writer.part.subresource() };
         let Some(Entry { object: old, owners }) = self.entry(key).ok().cloned() else {
             if writer.part == Part::Status {
                 return Err(Error::not_found(key));

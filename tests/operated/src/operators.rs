@@ -7,10 +7,10 @@ use std::task::{Context as Polled, Poll, Waker};
 use std::time::Duration;
 
 use annulus_fake_kubernetes::{Cluster, Session};
-use annulus_operator::caches::Caches;
-use annulus_operator::context::Context;
-use annulus_operator::observe::Defaults;
-use annulus_operator::reconcile::reconcile;
+use annulus_operator::clusters::reconcile;
+use annulus_operator::context::{Context, Defaults};
+use annulus_operator::kubernetes::caches::Caches;
+use annulus_operator::security;
 use annulus_operator::stores::Stores;
 use annulus_operator::text::chain;
 use k8s_openapi::jiff::Timestamp;
@@ -102,7 +102,6 @@ impl Process {
             client,
             caches: lock(&watches.caches).clone(),
             stores: Arc::clone(queue) as Arc<dyn Stores>,
-            security: Arc::default(),
             defaults: Defaults {
                 node_image: "annulus/node:1".to_owned(),
                 operator_namespace: "annulus-system".to_owned(),
@@ -145,6 +144,7 @@ impl Process {
 
 /// Reconciles until the store rejects this operator's fence.
 async fn operate(mut context: Context, watches: &Watches) {
+    let security = security::State::default();
     let mut failures = 0;
     loop {
         context.caches = lock(&watches.caches).clone();
@@ -152,7 +152,7 @@ async fn operate(mut context: Context, watches: &Watches) {
             sleep(FIRST_RETRY).await;
             continue;
         };
-        match timeout(ROUND_LIMIT, reconcile(&context, &resource)).await {
+        match timeout(ROUND_LIMIT, reconcile(&context, &security, &resource)).await {
             Ok(Ok(round)) => {
                 failures = 0;
                 // A watch event triggers the next round after a short delay.

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use annulus_crds::StorageCluster;
 use annulus_fake_kubernetes::Cluster;
-use annulus_operator::caches::Caches;
-use annulus_operator::snapshot::Snapshots;
+use annulus_operator::kubernetes::caches::Caches;
+use annulus_operator::kubernetes::snapshot::Snapshots;
 use annulus_simulator::admin::AdminResponse;
 use annulus_simulator::error::RunError;
 use annulus_simulator::faults::Counters;

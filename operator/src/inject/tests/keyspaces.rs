@@ -46,8 +46,7 @@ fn the_resource_decides_the_store_and_the_service_accounts() {
     let store = |name: &str| Store { name: name.to_owned(), namespace: "stores".to_owned() };
     let check = |accounts: Value, other| {
         let spec = json!({"cluster": "demo.stores", "serviceAccounts": accounts});
-        keyspace::store(NAMESPACE, &read(&pod(json!({}), json!({}))), ("db", &spec), &other)
-            .map_err(|refusal| refusal.0)
+        keyspace::store(NAMESPACE, &read(&pod(json!({}), json!({}))), "db", &spec, &other).map_err(|refusal| refusal.0)
     };
     assert_eq!(check(Value::Null, Requested::Nothing(None)), Ok(store("demo")));
     assert_eq!(check(json!(["default"]), Requested::Cluster(store("demo"))), Ok(store("demo")));

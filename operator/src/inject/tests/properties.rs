@@ -106,7 +106,7 @@ fn paths(value: &Value, at: &str, all: &mut Vec<String>) {
     }
 }
 
-fn corrupt(pod: &mut Value, (place, junk): (Index, Value)) {
+fn corrupt(pod: &mut Value, place: Index, junk: Value) {
     let mut all = Vec::new();
     paths(pod, "", &mut all);
     *pod.pointer_mut(&all[place.index(all.len())]).unwrap() = junk;
@@ -210,8 +210,8 @@ proptest! {
         pod in pod(), corruption in vec((any::<Index>(), junk()), 1..4), (label, found, missing) in situation(),
     ) {
         let mut pod = pod;
-        for corruption in corruption {
-            corrupt(&mut pod, corruption);
+        for (place, junk) in corruption {
+            corrupt(&mut pod, place, junk);
         }
         check(&pod, label, found, missing);
     }

@@ -1,0 +1,336 @@
+//! Reads the state of a cluster from Kubernetes, from each member and from the map leader.
+//!
+//! Never changes anything. Data that cannot be read is left out, never guessed. Only a failure to read pods or claims
+//! is an error.
+
+mod identity;
+mod kubernetes;
+mod network;
+mod resize;
+mod trouble;
+mod zones;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_crds::{StorageCluster, annotations};
+use futures_util::stream::{self, StreamExt};
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{Api, ListParams};
+use kube::runtime::reflector::ObjectRef;
+use kube::{Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::model::{Cluster, Leftovers, Member, Observed, Store, grown_bytes};
+use super::validate::{self, Problem};
+use crate::context::Defaults;
+use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
+use crate::custom_resources::security_settings;
+use crate::kubernetes::caches::Caches;
+use crate::kubernetes::sidecars;
+use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts, Isolation, Network};
+use crate::stores::{NodeAddress, Stores, address};
+
+/// Timeout of a status request to a member.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of concurrent requests per cluster.
+const CONCURRENT_REQUESTS: usize = 16;
+
+/// Failure to observe a cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("could not list {what} in namespace {namespace}")]
+    List { what: &'static str, namespace: String, source: Box<kube::Error> },
+    /// The resource lacks a field that the API server always sets.
+    #[error("the resource has no {0}")]
+    Incomplete(&'static str),
+}
+
+/// Source of pods and claims.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// The watch caches, which may be stale.
+    Cached,
+    /// The API server.
+    Live,
+}
+
+/// Returns the state of a cluster and the problems in its spec.
+pub async fn observe(
+    client: &kube::Client,
+    caches: &Caches,
+    stores: &dyn Stores,
+    defaults: &Defaults,
+    resource: &StorageCluster,
+    freshness: Freshness,
+) -> Result<(Observed, Vec<Problem>), Error> {
+    let mut cluster = cluster(resource, defaults)?;
+    let (pods, volumes) = found(client, caches, &cluster, freshness).await?;
+    let known = resource.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.parse().ok());
+    identity::resolve(&mut cluster, known, &volumes);
+    if !awaits_restore(resource) || cluster.leftovers != Leftovers::None || cluster.continues_earlier_store() {
+        cluster.spec.restore = None;
+    }
+    if !awaits_final_backup(resource) {
+        cluster.spec.final_backup = None;
+    }
+    let kubernetes::Found { mut members, taken, strays } =
+        kubernetes::members(&cluster, caches, &pods, &volumes, defaults.now_s());
+    cluster.image = image(&cluster, resource, defaults, &members, &pods, &volumes);
+    let store = if cluster.is_ending(&members) {
+        // The members are stopped in any case, and querying a dead store would only add a delay.
+        Store::None
+    } else {
+        fetch_statuses(stores, &mut members).await;
+        store(stores, &cluster, &members).await
+    };
+    cluster.grown_bytes = grown_bytes(&members);
+    let mut problems = validate::settle(&mut cluster.spec, &members, &store);
+    let answers =
+        members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
+    cluster.security =
+        security_settings::for_new_pods(resource, answers.map(|answer| answer.security().unwrap_or_default()));
+    if defaults.isolates_members {
+        cluster.network.isolation = network::isolation(&caches.policies, &cluster);
+    }
+    cluster.template = resources::template::digest(&facts(&cluster, resource));
+    let sidecars = sidecars::of(&caches.sidecars, &cluster.namespace, &cluster.name);
+    let missing_sidecars = caches.missing_sidecars.of(&cluster.namespace, &cluster.name);
+    let zones = zones::usable(&caches.nodes, &cluster.spec);
+    let is_service_silent =
+        matches!(store, Store::Known(_)) && is_service_silent(caches, stores, &cluster, resource).await;
+    let (refused, now_s) = (Vec::new(), defaults.now_s());
+    let observed = Observed {
+        cluster,
+        members,
+        taken,
+        strays,
+        store,
+        sidecars,
+        missing_sidecars,
+        zones,
+        is_service_silent,
+        refused,
+        now_s,
+    };
+    problems.extend(validate::names(&observed));
+    problems.extend(validate::unenforced(&observed, resource));
+    Ok((observed, problems))
+}
+
+/// Whether clients that connect to the Service would still fail, because Kubernetes has not set up its address yet. Once the store is
+/// available, its members are enough to judge by.
+async fn is_service_silent(caches: &Caches, stores: &dyn Stores, cluster: &Cluster, resource: &StorageCluster) -> bool {
+    let conditions = resource.status.iter().flat_map(|status| &status.conditions);
+    if conditions.into_iter().any(|condition| condition.type_ == "Available" && condition.status == "True") {
+        return false;
+    }
+    let service = caches.services.get(&ObjectRef::new(&cluster.name).within(&cluster.namespace));
+    let ip = service.and_then(|service| service.spec.as_ref()?.cluster_ip.clone());
+    let Some(ip) = ip.filter(|ip| !matches!(ip.as_str(), "" | "None")) else { return true };
+    !timeout(STATUS_TIMEOUT, stores.accepts(address(&ip, CLIENT_PORT))).await.unwrap_or_default()
+}
+
+/// Collects the inputs from which Kubernetes objects are built.
+pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
+    Facts {
+        namespace: cluster.namespace.clone(),
+        name: cluster.name.clone(),
+        uid: cluster.uid.clone(),
+        store: cluster.id,
+        spec: cluster.spec.clone(),
+        image: cluster.image.clone(),
+        restarted_at: resource.annotations().get(annotations::RESTARTED_AT).cloned(),
+        security: cluster.security,
+        network: cluster.network.clone(),
+        omits_user: cluster.omits_user,
+        grown_bytes: cluster.grown_bytes,
+    }
+}
+
+fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Error> {
+    let uid = resource.uid().ok_or(Error::Incomplete("UID"))?;
+    let named = |annotation: &str| {
+        let text = resource.annotations().get(annotation).map(String::as_str).unwrap_or_default();
+        text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let mut cluster = Cluster {
+        namespace: resource.namespace().ok_or(Error::Incomplete("namespace"))?,
+        name: resource.name_any(),
+        id: uid.parse().map_err(|_| Error::Incomplete("UID that is a UUID"))?,
+        uid,
+        leftovers: Leftovers::None,
+        generation: resource.metadata.generation.unwrap_or_default(),
+        spec: resource.spec.clone(),
+        image: defaults.node_image.clone(),
+        template: String::new(),
+        security: None,
+        network: Network { operator_namespace: defaults.operator_namespace.clone(), isolation: Isolation::None },
+        omits_user: defaults.omits_user,
+        grown_bytes: None,
+        drain: named(annotations::DRAIN).into_iter().collect(),
+        remove: named(annotations::REMOVE),
+        deleting: resource.metadata.deletion_timestamp.is_some(),
+        last_ordinal: 0,
+        was_made: false,
+        known: BTreeMap::new(),
+    };
+    cluster.remember(&resource.status.clone().unwrap_or_default());
+    Ok(cluster)
+}
+
+/// Returns `spec.image`, or else the image that the cluster already uses, so that an operator upgrade restarts no
+/// member.
+fn image(
+    cluster: &Cluster,
+    resource: &StorageCluster,
+    defaults: &Defaults,
+    members: &BTreeMap<String, Member>,
+    pods: &[Arc<Pod>],
+    volumes: &[Arc<PersistentVolumeClaim>],
+) -> String {
+    if let Some(image) = &resource.spec.image {
+        return image.clone();
+    }
+    let is_marked = |member: &Member| member.volume.as_ref().is_some_and(|volume| volume.mark.is_some());
+    // Follow the default until the store exists, so that correcting a wrong default image takes effect.
+    if !cluster.was_made && !members.values().any(is_marked) {
+        return defaults.node_image.clone();
+    }
+    let in_status = resource.status.as_ref().and_then(|status| status.image.clone());
+    let running = || {
+        let ours = pods.iter().filter(|pod| members.contains_key(&pod.name_any()));
+        ours.filter_map(|pod| pod.spec.as_ref()?.containers.first()?.image.clone()).min()
+    };
+    let before_deletion = || {
+        let mut ours =
+            volumes.iter().filter(|claim| members.get(&claim.name_any()).is_some_and(|member| !member.is_retired()));
+        ours.find_map(|claim| claim.annotations().get(annotations::IMAGE).cloned())
+    };
+    in_status.or_else(running).or_else(before_deletion).unwrap_or_else(|| defaults.node_image.clone())
+}
+
+type Found = (Vec<Arc<Pod>>, Vec<Arc<PersistentVolumeClaim>>);
+
+async fn found(
+    client: &kube::Client,
+    caches: &Caches,
+    cluster: &Cluster,
+    freshness: Freshness,
+) -> Result<Found, Error> {
+    let namespace = cluster.namespace.clone();
+    if freshness == Freshness::Cached {
+        let is_here = |meta: &kube::api::ObjectMeta| {
+            meta.namespace.as_deref() == Some(&*namespace) && kubernetes::instance(meta) == Some(cluster.name.as_str())
+        };
+        let pods = caches.pods.state().into_iter().filter(|pod| is_here(&pod.metadata));
+        let volumes = caches.volumes.state().into_iter().filter(|volume| is_here(&volume.metadata));
+        return Ok((pods.collect(), volumes.collect()));
+    }
+    let selected = ListParams::default().labels(&resources::selector_text(&cluster.name));
+    let failed = |what| {
+        let namespace = namespace.clone();
+        move |source| Error::List { what, namespace, source: Box::new(source) }
+    };
+    let pods = Api::<Pod>::namespaced(client.clone(), &namespace).list(&selected).await.map_err(failed("pods"))?;
+    let volumes = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace);
+    let volumes = volumes.list(&selected).await.map_err(failed("persistent volume claims"))?;
+    let (mut pods, mut volumes): Found =
+        (pods.items.into_iter().map(Arc::new).collect(), volumes.items.into_iter().map(Arc::new).collect());
+    let names = names(cluster, &pods, &volumes);
+    pods.extend(unlisted(client, &namespace, &names, &pods).await.map_err(failed("pods"))?);
+    volumes.extend(unlisted(client, &namespace, &names, &volumes).await.map_err(failed("persistent volume claims"))?);
+    Ok((pods, volumes))
+}
+
+/// Returns the member names found in the status, pods and claims.
+fn names(cluster: &Cluster, pods: &[Arc<Pod>], volumes: &[Arc<PersistentVolumeClaim>]) -> BTreeSet<String> {
+    let listed = pods.iter().map(|pod| pod.name_any()).chain(volumes.iter().map(|volume| volume.name_any()));
+    let prefix = format!("{}-", cluster.name);
+    // Users can edit the status, so validate the names.
+    let is_name = |name: &String| {
+        name.strip_prefix(&prefix).is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+    };
+    cluster.known.keys().cloned().chain(listed).filter(is_name).collect()
+}
+
+/// Fetches by name the objects that the label selector missed. Otherwise a claim that only lost a label would count as
+/// a lost volume.
+async fn unlisted<K>(
+    client: &kube::Client,
+    namespace: &str,
+    names: &BTreeSet<String>,
+    listed: &[Arc<K>],
+) -> kube::Result<Vec<Arc<K>>>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+{
+    let listed: BTreeSet<String> = listed.iter().map(|object| object.name_any()).collect();
+    let api = Api::<K>::namespaced(client.clone(), namespace);
+    let names: Vec<String> = names.difference(&listed).cloned().collect();
+    let reads = names.into_iter().map(|name| {
+        let api = api.clone();
+        async move { api.get_opt(&name).await }
+    });
+    let read: Vec<_> = stream::iter(reads).buffered(CONCURRENT_REQUESTS).collect().await;
+    read.into_iter().filter_map(|object| object.map(|object| object.map(Arc::new)).transpose()).collect()
+}
+
+/// Requests the status of every member whose pod has an IP.
+async fn fetch_statuses(stores: &dyn Stores, members: &mut BTreeMap<String, Member>) {
+    let targets: Vec<(String, String)> = members
+        .iter()
+        .filter_map(|(name, member)| {
+            let pod = member.pod.as_ref().filter(|pod| !pod.has_ended)?;
+            Some((name.clone(), address(pod.ip.as_ref()?, ADMIN_PORT)))
+        })
+        .collect();
+    let answers = stream::iter(targets.into_iter().map(|(name, address)| async move {
+        let answer = timeout(STATUS_TIMEOUT, stores.status(address)).await;
+        (name, answer.ok().and_then(Result::ok))
+    }));
+    let answers: Vec<_> = answers.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
+    for (name, answer) in answers {
+        // A response with another name comes from a pod that has reused the IP.
+        let answer = answer.filter(|answer| answer.name == name);
+        if let Some(member) = members.get_mut(&name) {
+            member.answer = answer;
+        }
+    }
+}
+
+/// Returns the addresses of the store's responding members, ready ones first. Uses pod IPs, which need no DNS.
+pub fn addresses(cluster: &Cluster, members: &BTreeMap<String, Member>) -> Vec<NodeAddress> {
+    let ours =
+        members.values().filter(|member| member.answer.as_ref().is_some_and(|it| it.cluster == Some(cluster.id)));
+    let mut ours: Vec<&Member> = ours.collect();
+    // A ready member knows the leader. A starting one may not.
+    ours.sort_by_key(|member| member.pod.as_ref().is_none_or(|pod| !pod.is_ready));
+    let ips = ours.into_iter().filter_map(|member| member.pod.as_ref()?.ip.clone());
+    ips.map(|ip| NodeAddress { client: address(&ip, CLIENT_PORT), admin: address(&ip, ADMIN_PORT) }).collect()
+}
+
+async fn store(stores: &dyn Stores, cluster: &Cluster, members: &BTreeMap<String, Member>) -> Store {
+    let addresses = addresses(cluster, members);
+    if addresses.is_empty() {
+        return Store::None;
+    }
+    let query = stores.store_view(cluster.id, addresses);
+    let view = if members.values().any(Member::is_ready) {
+        query.await
+    } else {
+        // The store has probably lost its quorum. A long wait in every round would delay new pods and the status.
+        let Ok(view) = timeout(2 * STATUS_TIMEOUT, query).await else {
+            return Store::Unreachable { reason: "no member is ready".to_owned() };
+        };
+        view
+    };
+    match view {
+        Ok(view) => Store::Known(Box::new(view)),
+        Err(error) => Store::Unreachable { reason: error.to_string() },
+    }
+}

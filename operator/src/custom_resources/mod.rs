@@ -1,0 +1,5 @@
+//! Conclusions from the spec and the status of a resource, on which several kinds of rounds must agree. Pure.
+
+pub mod backups;
+pub(crate) mod keyspaces;
+pub mod security_settings;
