@@ -51,7 +51,7 @@ bench *arguments:
 
 # Compare Annulus with the etcd on the PATH, and print a table. `just compare --help` lists the options.
 compare *options:
-    @command -v etcd >/dev/null || { echo "etcd is not on the PATH. Install it from https://etcd.io/docs/v3.5/install/ or with your package manager" >&2; exit 1; }
+    @{{ if options =~ "--no-etcd" { "true" } else { "command -v etcd" } }} >/dev/null || { echo "etcd is not on the PATH. Install it from https://etcd.io/docs/v3.5/install/ or with your package manager" >&2; exit 1; }
     cargo build --profile image --package annulus --no-default-features
     cargo run --release --package annulus-compare -- "${CARGO_TARGET_DIR:-target}/image/annulus" {{options}}
 

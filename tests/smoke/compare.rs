@@ -31,6 +31,29 @@ async fn every_compared_operation_succeeds_on_a_keyspace() {
 }
 
 #[tokio::test]
+async fn every_compared_operation_succeeds_with_tls_and_rules() {
+    let _turn = Turn::shared().await;
+    check_every_operation(Store::start_with_tls(Path::new(annulus().get_program())).await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn every_compared_operation_succeeds_through_a_sidecar() {
+    let _turn = Turn::shared().await;
+    check_every_operation(Store::start_with_sidecar(Path::new(annulus().get_program())).await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn each_compared_round_completes_a_backup_under_load() {
+    let _turn = Turn::shared().await;
+    let mut store = Store::start_with_backups(Path::new(annulus().get_program())).await.unwrap();
+    LOAD.fill(&mut store).await.unwrap();
+    for operation in [Operation::Put, Operation::Get] {
+        let sample = LOAD.measure(&mut store, operation).await.unwrap();
+        assert!(sample.backups > 0 && sample.operations > 0 && sample.errors == 0, "{operation:?}: {sample:?}");
+    }
+}
+
+#[tokio::test]
 async fn every_compared_operation_succeeds_on_etcd() {
     let _turn = Turn::shared().await;
     match Store::start_etcd().await {

@@ -16,33 +16,46 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::error::Failure;
-use crate::transport::Transport;
+use crate::transport::{Credentials, Transport};
 
 const LEASE_MS: u64 = 60_000;
 
-/// The client address of the leader of each partition. The length is a power of two.
+/// The destination of the requests for each partition.
 #[derive(Clone)]
-pub(crate) struct Leaders(Arc<[String]>);
+pub(crate) struct Leaders {
+    /// One for each partition. The length is a power of two.
+    urls: Arc<[String]>,
+    credentials: Credentials,
+}
 
 impl Leaders {
-    /// Reads the ring. Fails unless all members are ready, and all partitions have a leader.
-    pub(crate) async fn find(addresses: &[String]) -> Result<Self, Failure> {
-        let transport = Transport::http1();
-        for address in addresses {
-            send(&transport, Method::GET, format!("http://{address}/readyz"), Bytes::new()).await?;
+    /// Reads the ring. Fails unless all members are ready and accept the credentials, and all partitions have a leader.
+    pub(crate) async fn find(addresses: &[String], credentials: &Credentials) -> Result<Self, Failure> {
+        let (transport, mut rings) = (Transport::http1(credentials), Vec::new());
+        for url in addresses.iter().map(|address| credentials.url(address)) {
+            send(&transport, Method::GET, format!("{url}/readyz"), Bytes::new()).await?;
+            rings.push(send(&transport, Method::GET, format!("{url}/v1/ring"), Bytes::new()).await?);
         }
-        let url = format!("http://{}/v1/ring", addresses[0]);
-        let ring: Ring = parse(&send(&transport, Method::GET, url, Bytes::new()).await?)?;
+        let ring: Ring = parse(&rings[0])?;
         let leaders = ring.assignments.iter().map(|assignment| {
             let leader = ring.members.iter().find(|member| Some(&member.id) == assignment.leader.as_ref())?;
-            Some(leader.client_address.to_string())
+            Some(credentials.url(&leader.client_address))
         });
         let leaders = leaders.collect::<Option<Arc<[String]>>>().filter(|leaders| leaders.len().is_power_of_two());
-        leaders.map(Self).ok_or_else(|| Failure("a partition has no leader".to_owned()))
+        let urls = leaders.ok_or_else(|| Failure("a partition has no leader".to_owned()))?;
+        Ok(Self { urls, credentials: credentials.clone() })
+    }
+
+    /// Leaves the choice of the leader to the sidecar at this address. Fails unless it is ready.
+    pub(crate) async fn behind_sidecar(address: &str) -> Result<Self, Failure> {
+        let credentials = Credentials::default();
+        let url = credentials.url(address);
+        send(&Transport::http1(&credentials), Method::GET, format!("{url}/readyz"), Bytes::new()).await?;
+        Ok(Self { urls: Arc::new([url]), credentials })
     }
 
     fn of(&self, key: &str) -> &str {
-        &self.0[partition_of(key.as_bytes(), self.0.len() as u32).0 as usize]
+        &self.urls[partition_of(key.as_bytes(), self.urls.len() as u32).0 as usize]
     }
 }
 
@@ -54,21 +67,21 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(leaders: Leaders, number: u32) -> Self {
-        Self { transport: Transport::http1(), leaders, owner: format!("client-{number}") }
+        Self { transport: Transport::http1(&leaders.credentials), leaders, owner: format!("client-{number}") }
     }
 
     pub(crate) async fn put(&self, key: &str, value: &Bytes) -> Result<(), Failure> {
-        let url = format!("http://{}/v1/kv/{key}", self.leaders.of(key));
+        let url = format!("{}/v1/kv/{key}", self.leaders.of(key));
         send(&self.transport, Method::PUT, url, value.clone()).await.map(drop)
     }
 
     pub(crate) async fn get(&self, key: &str) -> Result<(), Failure> {
-        let url = format!("http://{}/v1/kv/{key}", self.leaders.of(key));
+        let url = format!("{}/v1/kv/{key}", self.leaders.of(key));
         send(&self.transport, Method::GET, url, Bytes::new()).await.map(drop)
     }
 
     pub(crate) async fn lock_and_unlock(&self, name: &str) -> Result<(), Failure> {
-        let url = format!("http://{}/v1/locks/{name}", self.leaders.of(name));
+        let url = format!("{}/v1/locks/{name}", self.leaders.of(name));
         let body = json!({ "owner": self.owner, "ttl_ms": LEASE_MS }).to_string();
         let granted: LockGranted = parse(&send(&self.transport, Method::POST, url.clone(), body.into()).await?)?;
         send(&self.transport, Method::DELETE, format!("{url}?token={}", granted.token), Bytes::new()).await.map(drop)
@@ -98,13 +111,13 @@ impl Client {
     }
 
     async fn transact(&self, first_key: &str, body: Value) -> Result<TxnDone<'static>, Failure> {
-        let url = format!("http://{}/v1/txn", self.leaders.of(first_key));
+        let url = format!("{}/v1/txn", self.leaders.of(first_key));
         parse(&send(&self.transport, Method::POST, url, body.to_string().into()).await?)
     }
 }
 
 /// Returns the body of a successful response.
-async fn send(transport: &Transport, method: Method, url: String, body: Bytes) -> Result<Bytes, Failure> {
+pub(crate) async fn send(transport: &Transport, method: Method, url: String, body: Bytes) -> Result<Bytes, Failure> {
     let response = transport.send(Request::builder().method(method).uri(url), body).await?;
     if response.head.status.is_success() {
         return Ok(response.body);
@@ -112,6 +125,6 @@ async fn send(transport: &Transport, method: Method, url: String, body: Bytes) -
     Err(Failure(format!("{}: {}", response.head.status, String::from_utf8_lossy(&response.body).trim())))
 }
 
-fn parse<Body: DeserializeOwned>(body: &[u8]) -> Result<Body, Failure> {
+pub(crate) fn parse<Body: DeserializeOwned>(body: &[u8]) -> Result<Body, Failure> {
     serde_json::from_slice(body).map_err(Failure::from_error)
 }

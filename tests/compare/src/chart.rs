@@ -1,9 +1,9 @@
 //! The throughput as an SVG bar chart.
 //!
-//! All bars of etcd have the same length, so the other bars show the ratios. The chart has its own background, which keeps
+//! All bars of the first store have the same length, so the other bars show the ratios. The chart has its own background, which keeps
 //! it readable on light and dark pages.
 
-use crate::results::{Comparison, Figures, number, ratio};
+use crate::results::{Comparison, Figures, base_name, number, ratio};
 
 const WIDTH: usize = 800;
 const MARGIN: usize = 20;
@@ -33,8 +33,8 @@ pub fn chart(comparisons: &[Comparison]) -> String {
         }
         top += GROUP_GAP;
     }
-    let (title, height) = ("Operations per second, relative to etcd", top);
-    let heading = text(MARGIN, MARGIN - 4, r#" font-size="16" font-weight="bold""#, title);
+    let (title, height) = (format!("Operations per second, relative to {}", base_name(comparisons)), top);
+    let heading = text(MARGIN, MARGIN - 4, r#" font-size="16" font-weight="bold""#, &title);
     format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" role="img">
 <title>{title}</title>

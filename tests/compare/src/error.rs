@@ -18,6 +18,8 @@ pub enum Error {
     Reach { store: String, reason: String, log: String },
     #[error("can't fill {store}: {reason}")]
     Fill { store: String, reason: String },
+    #[error("a backup has failed ({reason}). The last lines of the log:\n{log}")]
+    BackUp { reason: String, log: String },
     #[error("can't read the CPU time and memory of process {pid}. The member has exited, or this is not Linux")]
     ReadUsage { pid: u32 },
 }

@@ -20,6 +20,7 @@ mod etcd;
 mod load;
 mod machine;
 mod operation;
+mod policy;
 mod process;
 mod results;
 mod store;

@@ -64,10 +64,13 @@ impl Load {
             let (client, value, period) = (routes.client(number), value.clone(), period.clone());
             tasks.spawn(Worker { load: self, operation, number, client, value, period }.run());
         }
-        sleep_until(period.start).await;
-        let before = Usage::read(store.member_pids())?;
-        sleep_until(period.end).await;
-        let after = Usage::read(store.member_pids())?;
+        let usage = async {
+            sleep_until(period.start).await;
+            let before = Usage::read(store.measured_pids())?;
+            sleep_until(period.end).await;
+            Ok((before, Usage::read(store.measured_pids())?))
+        };
+        let ((before, after), backups) = tokio::try_join!(usage, store.back_up_until(period.end))?;
         let mut all = Tally::new();
         for tally in tasks.join_all().await {
             all.latencies_us += tally.latencies_us;
@@ -80,6 +83,7 @@ impl Load {
             cpu_time: after.cpu_time.saturating_sub(before.cpu_time),
             p99: Duration::from_micros(all.latencies_us.value_at_quantile(0.99)),
             resident_bytes: after.largest_resident_bytes,
+            backups,
             errors: all.errors,
             first_error: all.first_error,
         })

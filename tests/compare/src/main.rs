@@ -27,6 +27,18 @@ struct Arguments {
     /// Also measure a keyspace of Annulus, with the same clients as etcd
     #[arg(long)]
     keyspace: bool,
+    /// Also measure Annulus with TLS, 10,000 access rules and a token of 1,200 bytes
+    #[arg(long)]
+    tls: bool,
+    /// Also measure Annulus through a sidecar
+    #[arg(long)]
+    sidecar: bool,
+    /// Also measure Annulus while it is backed up to a folder in TMPDIR
+    #[arg(long)]
+    backup: bool,
+    /// Don't measure etcd. Ratios are then relative to Annulus
+    #[arg(long)]
+    no_etcd: bool,
     /// Operations to measure, separated by commas
     #[arg(long, value_name = "OPERATION,…", value_enum, value_delimiter = ',', default_values_t = Operation::ALL)]
     operations: Vec<Operation>,
@@ -88,13 +100,7 @@ async fn compare(arguments: &Arguments) -> Result<()> {
         warm_up: Duration::from_secs(arguments.warm_up),
         duration: Duration::from_secs(arguments.seconds),
     };
-    let mut stores = vec![Store::start_etcd().await?, Store::start_annulus("Annulus", &arguments.annulus).await?];
-    if arguments.keyspace {
-        stores.push(Store::start_keyspace(&arguments.annulus).await?);
-    }
-    if let Some(older) = &arguments.older {
-        stores.push(Store::start_annulus("older Annulus", older).await?);
-    }
+    let mut stores = start_stores(arguments).await?;
     let method = describe_method(arguments, &stores);
     report(&method);
     for store in &mut stores {
@@ -112,6 +118,31 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     let errors: u64 = comparisons.iter().map(Comparison::errors).sum();
     ensure!(errors == 0, "{errors} requests failed. The lines of the rounds above show an error of each round");
     Ok(())
+}
+
+/// Ratios are relative to the first of these stores.
+async fn start_stores(arguments: &Arguments) -> Result<Vec<Store>> {
+    let (binary, mut stores) = (&arguments.annulus, Vec::new());
+    if !arguments.no_etcd {
+        stores.push(Store::start_etcd().await?);
+    }
+    stores.push(Store::start_annulus("Annulus", binary).await?);
+    if arguments.keyspace {
+        stores.push(Store::start_keyspace(binary).await?);
+    }
+    if arguments.tls {
+        stores.push(Store::start_with_tls(binary).await?);
+    }
+    if arguments.sidecar {
+        stores.push(Store::start_with_sidecar(binary).await?);
+    }
+    if arguments.backup {
+        stores.push(Store::start_with_backups(binary).await?);
+    }
+    if let Some(older) = &arguments.older {
+        stores.push(Store::start_annulus("older Annulus", older).await?);
+    }
+    Ok(stores)
 }
 
 /// Measures one operation on all stores in turn. Each round starts with another store.
@@ -140,7 +171,10 @@ fn describe_method(arguments: &Arguments, stores: &[Store]) -> String {
 }
 
 fn describe_sample(sample: &Sample) -> String {
-    let figures = format!("{} per second, {} µs of CPU time", number(sample.per_second()), number(sample.cpu_us()));
+    let mut figures = format!("{} per second, {} µs of CPU time", number(sample.per_second()), number(sample.cpu_us()));
+    if sample.backups > 0 {
+        figures += &format!(", backups: {}", sample.backups);
+    }
     match &sample.first_error {
         Some(error) => format!("{figures}, {} errors, such as: {error}", sample.errors),
         None => figures,

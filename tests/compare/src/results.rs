@@ -10,11 +10,13 @@ pub struct Sample {
     /// Number of operations that succeeded within `duration`.
     pub operations: u64,
     pub duration: Duration,
-    /// Of all members together.
+    /// Of all members together, and of the sidecar if there is one.
     pub cpu_time: Duration,
     pub p99: Duration,
     /// Of the largest member, at the end of the round.
     pub resident_bytes: u64,
+    /// Number of backups that ran during the round and its warm-up.
+    pub backups: u32,
     pub errors: u64,
     pub first_error: Option<String>,
 }
@@ -55,7 +57,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Takes the name and the samples of each store, with etcd first. Each store needs at least one sample.
+    /// Takes the name and the samples of each store, with the base of the ratios first. Each store needs at least one sample.
     pub fn new<'a>(operation: Operation, stores: impl IntoIterator<Item = (&'a str, Vec<Sample>)>) -> Self {
         let stores = stores.into_iter().map(|(name, samples)| Figures {
             store: name.to_owned(),
@@ -72,6 +74,11 @@ impl Comparison {
     pub fn errors(&self) -> u64 {
         self.stores.iter().map(|figures| figures.errors).sum()
     }
+}
+
+/// Returns the name of the store to which all ratios are relative.
+pub(crate) fn base_name(comparisons: &[Comparison]) -> &str {
+    comparisons.first().map_or("", |comparison| &comparison.stores[0].store)
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
@@ -113,6 +120,7 @@ pub(crate) mod tests {
             cpu_time: Duration::from_secs(3),
             p99: Duration::from_micros(4_200),
             resident_bytes: 150_000_000,
+            backups: 0,
             errors,
             first_error: None,
         }

@@ -5,32 +5,40 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::annulus::Leaders;
+use crate::annulus::{Leaders, parse};
 use crate::client::Routes;
 use crate::error::{Error, Failure};
-use crate::etcd;
 use crate::process::{Process, free_ports};
+use crate::transport::Credentials;
+use crate::{etcd, policy};
 
 const MEMBERS: u16 = 3;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the last backup of a round, after the load has ended.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 const LOG_TAIL_LINES: usize = 10;
 /// Both ranges are below the ephemeral ports, and below those of the tests' harness.
 const ETCD_PORTS: Range<u16> = 10_000..14_000;
 const ANNULUS_PORTS: Range<u16> = 15_000..19_000;
+/// Distances from the first client port.
+const SIDECAR_OFFSET: u16 = 50;
+const ADMIN_OFFSET: u16 = 100;
 /// etcd keeps every version of a key by default, so a fast machine can reach the default quota of 2 GiB.
 const ETCD_QUOTA_BYTES: u64 = 8 << 30;
 
-#[derive(Clone, Copy)]
+/// The interface that the clients use.
 enum System {
-    Annulus,
+    Annulus(Credentials),
+    Sidecar,
     Etcd,
 }
 
@@ -39,8 +47,11 @@ pub struct Store {
     name: String,
     version: String,
     system: System,
-    addresses: Vec<String>,
-    member_pids: Vec<u32>,
+    first_port: u16,
+    /// The members, and the sidecar if there is one.
+    measured_pids: Vec<u32>,
+    /// The binary that makes backups during each round.
+    backup_binary: Option<PathBuf>,
     // Fields are dropped in this order, so no process writes to the folder while it is removed.
     processes: Vec<Process>,
     folder: TempDir,
@@ -68,21 +79,14 @@ impl Store {
             // After SIGTERM, the last member would wait for another one to take over as the leader.
             store.processes.push(Process::start(&mut command, &store.log_path(), Signal::KILL)?);
         }
-        store.member_pids = store.processes.iter().map(Process::id).collect();
+        store.measured_pids = store.processes.iter().map(Process::id).collect();
         store.routes().await?;
         Ok(store)
     }
 
     /// Starts `annulus dev` from this binary, and waits until all partitions have a leader.
     pub async fn start_annulus(name: &str, binary: &Path) -> Result<Self, Error> {
-        let first_port = free_ports(ANNULUS_PORTS, &[0, 1, 2, 100, 101, 102, 200, 201, 202])?;
-        let mut store = Self::new(name, version(binary)?, System::Annulus, first_port)?;
-        let data = store.folder.path().join("data");
-        let mut command = Command::new(binary);
-        command.args(["dev", "--no-restart", "--client-port", &first_port.to_string(), "--data"]).arg(&data);
-        // After SIGTERM, `dev` waits until its members have exited.
-        store.processes.push(Process::start(&mut command, &store.log_path(), Signal::TERM)?);
-        store.member_pids = store.wait_for(async |_| read_member_pids(&data.join("dev.json"))).await?;
+        let mut store = Self::start_dev(name, binary, &[]).await?;
         store.routes().await?;
         Ok(store)
     }
@@ -92,13 +96,60 @@ impl Store {
         Ok(Self { system: System::Etcd, ..Self::start_annulus("keyspace", binary).await? })
     }
 
+    /// Starts `annulus dev --tls`, and adds 10,000 access rules. The clients have a token.
+    pub async fn start_with_tls(binary: &Path) -> Result<Self, Error> {
+        let (mut store, token) = (Self::start_dev("TLS", binary, &["--tls"]).await?, policy::random_token());
+        let allow_load = async |store: &Self| {
+            let TlsFiles { ca, token_file } = store.read_dev_file()?;
+            let admin = Credentials::new(&ca, fs::read_to_string(token_file).map_err(Failure::from_error)?.trim())?;
+            policy::allow_load(&store.address(ADMIN_OFFSET), &admin, &token).await?;
+            Credentials::new(&ca, &token)
+        };
+        store.system = System::Annulus(store.wait_for(allow_load).await?);
+        store.routes().await?;
+        Ok(store)
+    }
+
+    /// Starts `annulus dev` and one sidecar, which all clients use.
+    pub async fn start_with_sidecar(binary: &Path) -> Result<Self, Error> {
+        let mut store = Self { system: System::Sidecar, ..Self::start_annulus("sidecar", binary).await? };
+        let mut command = Command::new(binary);
+        command.args(["sidecar", "--listen", &store.address(SIDECAR_OFFSET), "--endpoint", &store.address(0)]);
+        // After SIGTERM, the sidecar would try to release its locks in a store that has stopped.
+        let sidecar = Process::start(&mut command, &store.log_path(), Signal::KILL)?;
+        store.measured_pids.push(sidecar.id());
+        store.processes.push(sidecar);
+        store.routes().await?;
+        Ok(store)
+    }
+
+    /// Starts `annulus dev`. Backups run during each round.
+    pub async fn start_with_backups(binary: &Path) -> Result<Self, Error> {
+        Ok(Self { backup_binary: Some(binary.to_owned()), ..Self::start_annulus("backup", binary).await? })
+    }
+
+    /// Starts `annulus dev`, and waits until its members are running.
+    async fn start_dev(name: &str, binary: &Path, flags: &[&str]) -> Result<Self, Error> {
+        let first_port = free_ports(ANNULUS_PORTS, &[0, 1, 2, SIDECAR_OFFSET, 100, 101, 102, 200, 201, 202])?;
+        let mut store = Self::new(name, version(binary)?, System::Annulus(Credentials::default()), first_port)?;
+        let data = store.folder.path().join("data");
+        let mut command = Command::new(binary);
+        command.args(["dev", "--no-restart", "--client-port", &first_port.to_string(), "--data"]).arg(data).args(flags);
+        // After SIGTERM, `dev` waits until its members have exited.
+        store.processes.push(Process::start(&mut command, &store.log_path(), Signal::TERM)?);
+        let RunningMembers { members } = store.wait_for(async |store| store.read_dev_file()).await?;
+        store.measured_pids = members.iter().map(|member| member.pid).collect();
+        Ok(store)
+    }
+
     fn new(name: &str, version: String, system: System, first_port: u16) -> Result<Self, Error> {
         Ok(Self {
             name: name.to_owned(),
             version,
             system,
-            addresses: (0..MEMBERS).map(|member| format!("127.0.0.1:{}", first_port + member)).collect(),
-            member_pids: Vec::new(),
+            first_port,
+            backup_binary: None,
+            measured_pids: Vec::new(),
             processes: Vec::new(),
             folder: TempDir::with_prefix("annulus-compare-").map_err(Error::CreateFolder)?,
         })
@@ -114,17 +165,41 @@ impl Store {
         &self.version
     }
 
-    pub(crate) fn member_pids(&self) -> &[u32] {
-        &self.member_pids
+    pub(crate) fn measured_pids(&self) -> &[u32] {
+        &self.measured_pids
     }
 
     /// Waits until all members respond, and returns routes to the current leaders.
     pub(crate) async fn routes(&mut self) -> Result<Routes, Error> {
-        self.wait_for(async |store| match store.system {
-            System::Annulus => Leaders::find(&store.addresses).await.map(Routes::Annulus),
-            System::Etcd => etcd::leader_first(&store.addresses).await.map(Routes::Etcd),
+        let addresses: Vec<String> = (0..MEMBERS).map(|member| self.address(member)).collect();
+        self.wait_for(async |store| match &store.system {
+            System::Annulus(credentials) => Leaders::find(&addresses, credentials).await.map(Routes::Annulus),
+            System::Sidecar => Leaders::behind_sidecar(&store.address(SIDECAR_OFFSET)).await.map(Routes::Annulus),
+            System::Etcd => etcd::leader_first(&addresses).await.map(Routes::Etcd),
         })
         .await
+    }
+
+    /// Starts one backup after another until `end`, if the store is measured with backups. Returns their number.
+    ///
+    /// Waits for the last one, because it would slow down the round of the next store.
+    pub(crate) async fn back_up_until(&self, end: Instant) -> Result<u32, Error> {
+        let Some(binary) = &self.backup_binary else { return Ok(0) };
+        let mut backups = 0;
+        while Instant::now() < end {
+            // A new folder has no data that the backup could reuse.
+            let folder = TempDir::new_in(&self.folder).map_err(Error::CreateFolder)?;
+            let mut command = Command::new(binary);
+            command.args(["backup", "create"]).arg(folder.path().join("backup")).args(["--endpoint", &self.address(0)]);
+            let mut process = Process::start(&mut command, &self.log_path(), Signal::KILL)?;
+            let failed = |reason| Error::BackUp { reason, log: self.log_tail() };
+            match timeout_at(end + BACKUP_TIMEOUT, process.wait()).await {
+                Ok(status) if status.success() => backups += 1,
+                Ok(status) => return Err(failed(status.to_string())),
+                Err(_) => return Err(failed(format!("it still ran {BACKUP_TIMEOUT:?} after the round"))),
+            }
+        }
+        Ok(backups)
     }
 
     /// Repeats the probe until it succeeds, a process exits, or the timeout expires.
@@ -144,10 +219,21 @@ impl Store {
             }
             sleep(Duration::from_millis(50)).await;
         };
+        Err(Error::Reach { store: self.name.clone(), reason, log: self.log_tail() })
+    }
+
+    fn address(&self, offset: u16) -> String {
+        format!("127.0.0.1:{}", self.first_port + offset)
+    }
+
+    fn read_dev_file<Part: DeserializeOwned>(&self) -> Result<Part, Failure> {
+        parse(&fs::read(self.folder.path().join("data/dev.json")).map_err(Failure::from_error)?)
+    }
+
+    fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.log_path()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let log = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
-        Err(Error::Reach { store: self.name.clone(), reason, log })
+        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
     fn log_path(&self) -> PathBuf {
@@ -163,17 +249,20 @@ fn version(program: &Path) -> Result<String, Error> {
     Ok(text.lines().next().and_then(|line| line.split(' ').next_back()).unwrap_or("unknown").to_owned())
 }
 
-/// Reads `dev.json`. Fails unless all members are running.
-fn read_member_pids(path: &Path) -> Result<Vec<u32>, Failure> {
-    #[derive(Deserialize)]
-    struct DevFile {
-        members: [Member; MEMBERS as usize],
-    }
-    #[derive(Deserialize)]
-    struct Member {
-        pid: u32,
-    }
-    let bytes = fs::read(path).map_err(Failure::from_error)?;
-    let file: DevFile = serde_json::from_slice(&bytes).map_err(Failure::from_error)?;
-    Ok(file.members.iter().map(|member| member.pid).collect())
+/// A part of `dev.json`. It can be parsed only while all members are running.
+#[derive(Deserialize)]
+struct RunningMembers {
+    members: [Member; MEMBERS as usize],
+}
+
+#[derive(Deserialize)]
+struct Member {
+    pid: u32,
+}
+
+/// The part of `dev.json` that `--tls` adds.
+#[derive(Deserialize)]
+struct TlsFiles {
+    ca: PathBuf,
+    token_file: PathBuf,
 }

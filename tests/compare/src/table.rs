@@ -1,15 +1,14 @@
 //! The results as a Markdown table.
 
-use crate::results::{Comparison, number, ratio};
-
-const HEADER: &str = "\
-| operation | store | per second | ratio to etcd | CPU µs per operation | ratio to etcd | p99 ms | memory MB | errors |
-| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |
-";
+use crate::results::{Comparison, base_name, number, ratio};
 
 /// Returns a table with one row for each operation and store.
 pub fn table(comparisons: &[Comparison]) -> String {
-    let mut table = HEADER.to_owned();
+    let base = base_name(comparisons);
+    let mut table = format!(
+        "| operation | store | per second | ratio to {base} | CPU µs per operation | ratio to {base} | p99 ms | memory MB | errors |\n\
+         | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
+    );
     for Comparison { operation, stores } in comparisons {
         for (index, figures) in stores.iter().enumerate() {
             let is_base = index == 0;
@@ -50,6 +49,12 @@ mod tests {
             "| | Annulus | 12,000 | 4.0 × | 125 | 0.25 × | 4.2 | 150 | 2 |",
         ];
         assert_eq!(rows(6000, 24_000), expected);
+    }
+
+    #[test]
+    fn the_header_names_the_first_store() {
+        let stores = ["Annulus", "TLS"].map(|name| (name, vec![sample(10, 0)]));
+        assert_eq!(table(&[Comparison::new(Operation::Put, stores)]).matches("ratio to Annulus").count(), 2);
     }
 
     #[test]
