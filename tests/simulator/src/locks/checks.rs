@@ -348,6 +348,8 @@ fn check_fences(lock: usize, history: &History, versions: &BTreeMap<WriteId, u64
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use bytes::Bytes;
 
     use super::*;
@@ -376,31 +378,25 @@ mod tests {
         }
 
         /// Records a call with times in milliseconds. The client relies on a lease for 800 ms.
-        fn call(
-            &mut self,
-            acquisition: AcquisitionId,
-            action: Action,
-            (invoked, returned): (u64, u64),
-            outcome: Outcome,
-        ) {
-            let call = self.record.call(invoked * 1000, acquisition, action);
-            let (sent, returned) = (invoked * 1000, returned * 1000);
+        fn call(&mut self, acquisition: AcquisitionId, action: Action, times_ms: Range<u64>, outcome: Outcome) {
+            let (sent, returned) = (times_ms.start * 1000, times_ms.end * 1000);
+            let call = self.record.call(sent, acquisition, action);
             self.record.calls[call].attempts = 1;
             self.record.calls[call].answer = Some(Answer { sent, returned, outcome, until: sent + 800_000 });
         }
 
-        fn granted(&mut self, acquisition: AcquisitionId, token: u64, times: (u64, u64), waited_ms: u64) {
-            self.call(acquisition, Action::Acquire, times, Outcome::Granted { token, valid_ms: 1000 + waited_ms });
+        fn granted(&mut self, acquisition: AcquisitionId, token: u64, times_ms: Range<u64>, waited_ms: u64) {
+            self.call(acquisition, Action::Acquire, times_ms, Outcome::Granted { token, valid_ms: 1000 + waited_ms });
         }
 
         /// Records a successful fenced write.
-        fn wrote(&mut self, token: u64, (invoked, returned): (u64, u64), version: u64) {
+        fn wrote(&mut self, token: u64, times_ms: Range<u64>, version: u64) {
             let fence = Some(Fence { lock: 0, token });
             let change = Change::Put { ttl_ms: None };
-            let id = self.history.invoke(invoked * 1000, 0, partition::Condition::Always, change, fence);
+            let id = self.history.invoke(times_ms.start * 1000, 0, partition::Condition::Always, change, fence);
             self.history.answer(
                 id,
-                returned * 1000,
+                times_ms.end * 1000,
                 partition::Outcome::Written { version, created: false, ttl_ms: None },
             );
             self.versions.insert(id, version);
@@ -416,11 +412,11 @@ mod tests {
     #[test]
     fn accepts_sequential_holders() {
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.granted(0, 5, (0, 10), 0);
-        fixture.wrote(5, (20, 30), 6);
-        fixture.call(0, Action::Release { token: 5 }, (300, 310), Outcome::Released);
-        fixture.granted(1, 7, (100, 320), 200);
-        fixture.wrote(7, (330, 340), 8);
+        fixture.granted(0, 5, 0..10, 0);
+        fixture.wrote(5, 20..30, 6);
+        fixture.call(0, Action::Release { token: 5 }, 300..310, Outcome::Released);
+        fixture.granted(1, 7, 100..320, 200);
+        fixture.wrote(7, 330..340, 8);
         assert_eq!(fixture.check(), Ok(()));
     }
 
@@ -428,8 +424,8 @@ mod tests {
     fn detects_overlapping_exclusive_holders() {
         for (mode, is_right) in [(Mode::Exclusive, false), (Mode::Shared, true)] {
             let mut fixture = Fixture::new(mode);
-            fixture.granted(0, 5, (0, 10), 0);
-            fixture.granted(1, 7, (600, 610), 0);
+            fixture.granted(0, 5, 0..10, 0);
+            fixture.granted(1, 7, 600..610, 0);
             let overlap = Violation::Overlap { lock: 0, first: 5, second: 7, at: 610_000 };
             assert_eq!(fixture.check(), if is_right { Ok(()) } else { Err(overlap) });
         }
@@ -438,29 +434,29 @@ mod tests {
     #[test]
     fn detects_a_token_issued_twice() {
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.granted(0, 5, (0, 10), 0);
-        fixture.granted(1, 5, (2000, 2010), 0);
+        fixture.granted(0, 5, 0..10, 0);
+        fixture.granted(1, 5, 2000..2010, 0);
         assert_eq!(fixture.check(), Err(Violation::TwoOwners { lock: 0, token: 5 }));
     }
 
     #[test]
     fn detects_an_overtaken_waiter() {
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.granted(0, 7, (0, 10), 0);
-        fixture.granted(1, 5, (1500, 1510), 0);
+        fixture.granted(0, 7, 0..10, 0);
+        fixture.granted(1, 5, 1500..1510, 0);
         assert_eq!(fixture.check(), Err(Violation::Overtaken { lock: 0, token: 5, by: 7 }));
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.granted(0, 7, (10, 20), 0);
-        fixture.granted(1, 5, (0, 1510), 1500);
+        fixture.granted(0, 7, 10..20, 0);
+        fixture.granted(1, 5, 0..1510, 1500);
         assert_eq!(fixture.check(), Err(Violation::Overtaken { lock: 0, token: 5, by: 7 }));
     }
 
     #[test]
     fn detects_a_revived_lease() {
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.granted(0, 5, (0, 10), 0);
-        fixture.granted(1, 7, (1100, 1110), 0);
-        fixture.call(0, Action::Renew { token: 5 }, (2500, 2510), Outcome::Renewed { valid_ms: 1000 });
+        fixture.granted(0, 5, 0..10, 0);
+        fixture.granted(1, 7, 1100..1110, 0);
+        fixture.call(0, Action::Renew { token: 5 }, 2500..2510, Outcome::Renewed { valid_ms: 1000 });
         let revived = Violation::Revived { lock: 0, token: 5, ended: 1_110_000, invoked: 2_500_000 };
         assert_eq!(fixture.check(), Err(revived));
     }
@@ -469,8 +465,8 @@ mod tests {
     fn detects_a_lease_that_ends_early() {
         for action in [Action::Renew { token: 5 }, Action::Release { token: 5 }] {
             let mut fixture = Fixture::new(Mode::Exclusive);
-            fixture.granted(0, 5, (0, 10), 0);
-            fixture.call(0, action, (300, 310), Outcome::NotHeld { by: None });
+            fixture.granted(0, 5, 0..10, 0);
+            fixture.call(0, action, 300..310, Outcome::NotHeld { by: None });
             let early = Violation::LostEarly { lock: 0, token: 5, returned: 310_000, until: 800_000 };
             assert_eq!(fixture.check(), Err(early));
         }
@@ -483,18 +479,18 @@ mod tests {
             Outcome::Held { by, waiting: 0 }
         };
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.call(1, Action::Acquire, (0, 1900), held());
+        fixture.call(1, Action::Acquire, 0..1900, held());
         assert_eq!(fixture.check(), Ok(()));
-        fixture.call(1, Action::Acquire, (2000, 3500), held());
+        fixture.call(1, Action::Acquire, 2000..3500, held());
         assert_eq!(fixture.check(), Err(Violation::WaitCutShort { lock: 0, wait_ms: 2000, after_us: 1_500_000 }));
     }
 
     #[test]
     fn detects_a_wrong_holder() {
         let mut fixture = Fixture::new(Mode::Exclusive);
-        fixture.granted(0, 5, (0, 10), 0);
+        fixture.granted(0, 5, 0..10, 0);
         let by = Holder { token: 5, owner: owner_of(1), description: Bytes::new() };
-        fixture.call(1, Action::Acquire, (0, 2000), Outcome::Held { by, waiting: 0 });
+        fixture.call(1, Action::Acquire, 0..2000, Outcome::Held { by, waiting: 0 });
         assert_eq!(fixture.check(), Err(Violation::WrongHolder { lock: 0, token: 5, owner: owner_of(1) }));
     }
 
@@ -505,12 +501,12 @@ mod tests {
             assert!(matches!(violation, Violation::OldTokenWrote { lock: 0, older: 5, newer: 7, .. }), "{violation}");
         };
         let mut by_version = Fixture::new(Mode::Exclusive);
-        by_version.wrote(7, (0, 100), 10);
-        by_version.wrote(5, (0, 100), 11);
+        by_version.wrote(7, 0..100, 10);
+        by_version.wrote(5, 0..100, 11);
         old(&by_version);
         let mut by_time = Fixture::new(Mode::Exclusive);
-        by_time.wrote(7, (0, 10), 10);
-        by_time.wrote(5, (20, 30), 11);
+        by_time.wrote(7, 0..10, 10);
+        by_time.wrote(5, 20..30, 11);
         by_time.versions.clear();
         old(&by_time);
     }
@@ -522,7 +518,7 @@ mod tests {
         fixture.record.refused.push(refused);
         let violation = Violation::WronglyRejected { lock: 0, token: 5, newest: Some(7) };
         assert_eq!(fixture.check(), Err(violation));
-        fixture.wrote(7, (0, 100), 10);
+        fixture.wrote(7, 0..100, 10);
         assert_eq!(fixture.check(), Ok(()));
     }
 }

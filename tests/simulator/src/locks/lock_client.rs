@@ -397,7 +397,7 @@ impl LockClient {
         };
         match outcome {
             Outcome::StaleFence { newest } => {
-                self.refused(id, (acquisition, token), newest, shared);
+                self.refused(id, acquisition, token, newest, shared);
                 return Ok(());
             }
             Outcome::TooManyFences => return Err(RunError::BadResponse("there are more fences than locks")),
@@ -412,7 +412,8 @@ impl LockClient {
     fn refused(
         &mut self,
         id: WriteId,
-        (acquisition, token): (AcquisitionId, u64),
+        acquisition: AcquisitionId,
+        token: u64,
         newest: Option<u64>,
         shared: &mut Shared<'_>,
     ) {
@@ -479,7 +480,7 @@ impl LockClient {
             }
             TxnOutcome::Stale { newest } => {
                 self.pending = None;
-                self.refused(id, (acquisition, token), newest, shared);
+                self.refused(id, acquisition, token, newest, shared);
             }
             TxnOutcome::BadResponse => {
                 return Err(RunError::BadResponse("a transaction under a lock had an impossible result"));

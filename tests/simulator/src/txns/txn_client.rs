@@ -30,9 +30,6 @@ use crate::requester::{RequestOptions, Requester, TxnOptions, WorldView};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
-/// An account and its observed last writer.
-type SeenAccount = (AccountId, Option<TxnId>);
-
 /// Time for which a client retries an operation.
 const RETRY_FOR_US: u64 = 6_000_000;
 /// TTL of the final write to all accounts.
@@ -104,6 +101,14 @@ enum State {
     /// The attempt had no effect.
     NotDone,
     Done,
+}
+
+/// The last writers that the reads of one transaction have seen.
+#[derive(Debug, Default)]
+struct Writers {
+    accounts: Vec<(AccountId, Option<TxnId>)>,
+    /// For each place of the baton that was read.
+    places: Vec<Option<TxnId>>,
 }
 
 /// State shared by all transaction clients.
@@ -428,16 +433,15 @@ impl TxnClient {
         if results.len() != targets.len() {
             return Err(RunError::BadResponse("a transaction has more or fewer results than operations"));
         }
-        let mut seen_now = Vec::new();
-        let mut batons = Vec::new();
+        let mut writers = Writers::default();
         for (target, done) in targets.iter().zip(results) {
-            self.note(id, (invoked, now), *target, done, (&mut seen_now, &mut batons), shared)?;
+            self.note(id, invoked, *target, done, &mut writers, shared)?;
         }
-        self.see_baton(&targets, &batons, &mut seen_now, shared.record)?;
+        self.see_baton(&targets, &mut writers, shared.record)?;
         match id {
-            Some(id) if then => shared.record.txns[id as usize].reads.extend(seen_now),
+            Some(id) if then => shared.record.txns[id as usize].reads.extend(writers.accounts),
             _ => {
-                shared.record.add_read(AccountRead { invoked, returned: now, seen: seen_now })?;
+                shared.record.add_read(AccountRead { invoked, returned: now, seen: writers.accounts })?;
                 if is_order {
                     shared.record.last = Some(shared.record.account_reads.len() - 1);
                 }
@@ -450,16 +454,16 @@ impl TxnClient {
     fn note(
         &mut self,
         id: Option<TxnId>,
-        (invoked, now): (u64, u64),
+        invoked: u64,
         target: Target,
         done: Done,
-        (seen_now, batons): (&mut Vec<SeenAccount>, &mut Vec<Option<TxnId>>),
+        writers: &mut Writers,
         shared: &mut Shared<'_>,
     ) -> Result<(), RunError> {
-        let baton = shared.record.baton();
+        let (baton, now) = (shared.record.baton(), shared.env.events.now());
         match (target, done, id) {
             (Target::Account(account_id), Done::Got(item), _) => {
-                seen_now.push((account_id, shared.record.observe(account_id, 0, item.as_ref())?));
+                writers.accounts.push((account_id, shared.record.observe(account_id, 0, item.as_ref())?));
                 self.known.accounts[account_id] = known(item);
             }
             (Target::Account(account_id), Done::Put(version), Some(id)) => {
@@ -468,7 +472,7 @@ impl TxnClient {
                 self.known.accounts[account_id] = Some((version, account));
             }
             (Target::Place(place), Done::Got(item), _) => {
-                batons.push(shared.record.observe(baton, place, item.as_ref())?);
+                writers.places.push(shared.record.observe(baton, place, item.as_ref())?);
                 self.known.places[place] = known(item);
             }
             (Target::Place(place), Done::Put(version), Some(id)) => {
@@ -496,13 +500,8 @@ impl TxnClient {
     }
 
     /// Checks that the baton is in at most one place. Its absence counts only if all places were read.
-    fn see_baton(
-        &self,
-        targets: &[Target],
-        batons: &[Option<TxnId>],
-        seen_now: &mut Vec<(AccountId, Option<TxnId>)>,
-        record: &Record,
-    ) -> Result<(), Violation> {
+    fn see_baton(&self, targets: &[Target], writers: &mut Writers, record: &Record) -> Result<(), Violation> {
+        let batons = &writers.places;
         let mut found = batons.iter().flatten();
         let last = found.next().copied();
         if found.next().is_some() {
@@ -511,7 +510,7 @@ impl TxnClient {
         let places = targets.iter().filter(|target| matches!(target, Target::Place(_))).count();
         let all = !batons.is_empty() && batons.len() == places && places == self.known.places.len();
         if all || last.is_some() {
-            seen_now.push((record.baton(), last));
+            writers.accounts.push((record.baton(), last));
         }
         Ok(())
     }
