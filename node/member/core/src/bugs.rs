@@ -154,6 +154,14 @@ pub enum Bug {
     UnfinishedRevisionVisible,
     /// A keyspace removes history that is not compacted.
     SweepPassesFloor,
+    /// A listing keeps its page although a transaction on its keys was prepared between two reads.
+    ListingIgnoresLaterPrepare,
+    /// The leases of a restored keyspace start when their rows are loaded, and not when it serves.
+    RestoredLeaseNotRenewed,
+    /// A recovered keyspace continues with its next revision, which the lost members may have used.
+    RecoveryReusesRevisions,
+    /// A recovery drops the entries that the surviving copy has not applied.
+    RecoveryDropsUnapplied,
     /// A watch of a keyspace skips a revision.
     KeyspaceWatchGap,
     /// A watch of a keyspace receives a revision twice.
@@ -161,7 +169,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 56] = [
+pub const ALL: [(&str, Bug); 60] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -216,6 +224,10 @@ pub const ALL: [(&str, Bug); 56] = [
     ("keep-alive-ignored", Bug::KeepAliveIgnored),
     ("unfinished-revision-visible", Bug::UnfinishedRevisionVisible),
     ("sweep-passes-floor", Bug::SweepPassesFloor),
+    ("listing-ignores-later-prepare", Bug::ListingIgnoresLaterPrepare),
+    ("restored-lease-not-renewed", Bug::RestoredLeaseNotRenewed),
+    ("recovery-reuses-revisions", Bug::RecoveryReusesRevisions),
+    ("recovery-drops-unapplied", Bug::RecoveryDropsUnapplied),
     ("keyspace-watch-gap", Bug::KeyspaceWatchGap),
     ("keyspace-watch-repeat", Bug::KeyspaceWatchRepeat),
 ];

@@ -5,7 +5,7 @@
 //!                   └─ partition ─┘
 //!  below partition: changes (for watches)
 //!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment,
-//!  keyspace_watch, routing (the target and the retries of a request), flow (admission and checkpoints of a lane), membership
+//!  keyspace_watch, listing, routing (the target and the retries of a request), flow (admission and checkpoints of a lane), membership
 //! ```
 //!
 //! Everything here is synchronous and pure: time and bytes are arguments, and results are values. Nothing here opens a file or a socket,
@@ -28,6 +28,7 @@ pub mod group;
 pub mod id;
 pub mod keyspace_watch;
 pub mod lane;
+pub mod listing;
 pub mod map;
 pub mod membership;
 pub mod message;

@@ -7,7 +7,7 @@
 //! 2: written…        their output, up to an empty line
 //! ```
 //!
-//! The tests run every `tests/scripts/KIND/*.txt`, where the kinds are [`partition`], [`lane`] and [`map`].
+//! The tests run every `tests/scripts/KIND/*.txt`, where the kinds are [`partition`], [`lane`], [`listing`] and [`map`].
 //! `ANNULUS_REWRITE=1 cargo crate annulus-core scripts` records the current output. Review the diff before you
 //! commit it.
 
@@ -18,6 +18,7 @@ mod disk;
 mod keyspaces;
 mod lane;
 mod large_stores;
+mod listing;
 mod map;
 mod partition;
 mod random;
@@ -39,6 +40,11 @@ fn partition_scripts_play_as_recorded() {
 #[test]
 fn lane_scripts_play_as_recorded() {
     play_folder("lane", || Box::new(lane::Player::default()));
+}
+
+#[test]
+fn listing_scripts_play_as_recorded() {
+    play_folder("listing", || Box::new(listing::Player::default()));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use annulus_access::Can;
 use annulus_api::activity::AuditAction;
 use annulus_api::key::KeysDeleted;
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::{Change, Condition, Fence, Key, MAX_SCAN_KEYS, Outcome, Write};
+use annulus_core::partition::{Change, Condition, Fence, Item, Key, MAX_SCAN_KEYS, Outcome, Write};
 use annulus_http::{Problem, Response};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -16,7 +16,6 @@ use http::request::Parts;
 use tokio::time::Instant;
 
 use super::kv;
-use super::scan::KEYS;
 use crate::http::admission::audited::Audited;
 use crate::http::admission::visit::{Access, Visit};
 use crate::http::locks::fence::{self, Claim};
@@ -24,7 +23,7 @@ use crate::http::protocol::deadline::time_left;
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::json::respond;
 use crate::http::protocol::query;
-use crate::http::reads::listing::{self, ListRequest};
+use crate::http::reads::listing::ListRequest;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
 
@@ -49,13 +48,13 @@ pub(crate) async fn handle<R: Router>(
     let claim = Claim::of(caller, headers)?;
     let max_keys = MAX_SCAN_KEYS.to_string();
     let request =
-        ListRequest::read(edge, caller, Can::Write, &KEYS, [prefix, limit.or(Some(&max_keys)), None, None, timeout])?;
+        ListRequest::<Item>::read(edge, caller, Can::Write, [prefix, limit.or(Some(&max_keys)), None, None, timeout])?;
     // Otherwise the response would report success while keys with the prefix remain.
     caller.check(Can::Write, &request.prefix)?;
     visit.set_first_key(&request.prefix);
     visit.count_prefix(&request.prefix, Access::Write);
     let fence = fence::of_write(edge, claim, false, deadline).await?;
-    let page = listing::page(edge, &KEYS, &request).await?;
+    let page = request.page(edge).await?;
     let more = page.cursor.is_some();
     let deleting = iter(page.items).map(|(key, _)| delete(edge, visit, key, fence.clone(), deadline));
     let mut results = std::pin::pin!(deleting.buffer_unordered(CONCURRENCY));

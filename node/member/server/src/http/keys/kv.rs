@@ -9,6 +9,7 @@ use annulus_api::header;
 use annulus_api::route::Route;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::listing::in_moment;
 use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write};
 use annulus_http::response::empty;
 use annulus_http::{Body, Kind, Problem, Response};
@@ -29,7 +30,7 @@ use crate::http::protocol::deadline::time_left;
 use crate::http::protocol::failure;
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::query::{self, Ttl};
-use crate::http::reads::moment_reads::{in_moment, moment_parameter};
+use crate::http::reads::moment_reads::moment_parameter;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
 

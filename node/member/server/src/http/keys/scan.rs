@@ -5,12 +5,9 @@
 
 use annulus_access::Can;
 use annulus_api::{key as api, text};
-use annulus_core::changes::Space;
-use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::moment::SKIPPED_VERSION;
-use annulus_core::partition::{Item, Key, MAX_KEY_BYTES, MAX_SCAN_KEYS, Page};
+use annulus_core::partition::{Item, MAX_KEY_BYTES};
 use annulus_http::response::empty;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Problem, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
@@ -19,36 +16,12 @@ use http::request::Parts;
 use sha2::{Digest, Sha256};
 
 use crate::http::admission::visit::{Access, Visit};
-use crate::http::protocol::{failure, query};
-use crate::http::reads::listing::{self, ListKind, ListRequest, Part};
+use crate::http::protocol::query;
+use crate::http::reads::listing::ListRequest;
 use crate::http::reads::moment_reads::moment_parameter;
 use crate::http::reads::page::{self, LongValue, write_fields};
 use crate::http::state::edge::Edge;
 use crate::router::Router;
-
-pub(crate) const KEYS: ListKind<Item> = ListKind {
-    cursors: "annulus cursor",
-    space: Space::Keys,
-    most: MAX_SCAN_KEYS,
-    largest: |limits, values| if values { limits.max_value_bytes } else { 0 },
-    operation: |scan, consistency| Operation::Scan { scan, consistency },
-    part: |reply| match reply {
-        Reply::Scan(Page { items, more, txns }) => {
-            Ok(Part { items, more, index: txns.as_ref().map(|report| report.index), txns })
-        }
-        reply => Err(failure::of_key(&reply)),
-    },
-    one: |name, consistency| {
-        let key = Key::new(name).map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
-        Ok(Operation::Get { key, consistency })
-    },
-    found: |reply| match reply {
-        Reply::Get(item) => Ok(item),
-        reply => Err(failure::of_key(&reply)),
-    },
-    bytes: |item| item.value.len(),
-    is_skipped: |item| item.version == SKIPPED_VERSION,
-};
 
 /// Returns a page of keys, or 304 if it has not changed.
 pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: &Parts) -> Result<Response, Problem> {
@@ -57,10 +30,10 @@ pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: 
         query::parameters(parts.uri.query(), names)?;
     let values = query::flag("values", values)?;
     let mut request =
-        ListRequest::read(edge, visit.caller(), Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+        ListRequest::<Item>::read(edge, visit.caller(), Can::Read, [prefix, limit, cursor, consistency, timeout])?;
     visit.set_first_key(&request.prefix);
     visit.count_prefix(&request.prefix, Access::Read);
-    request.moment = moment_parameter(edge, moment, consistency).await?;
+    request.query.moment = moment_parameter(edge, moment, consistency).await?;
     if let Some(start) = start {
         if cursor.is_some() {
             return Err(query::invalid("start", "it can't be used with `cursor`, which has a start of its own"));
@@ -69,18 +42,18 @@ pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: 
         if start.len() > MAX_KEY_BYTES {
             return Err(query::invalid("start", format_args!("a key has at most {MAX_KEY_BYTES} bytes")));
         }
-        request.start_at(&start);
+        request.query.start_at(&start);
     }
     let known = parts.headers.get_all(IF_NONE_MATCH);
     if known.iter().next().is_some() && values {
         // Usually nothing has changed. Then the values need not be read.
-        let tag = tag(&listing::page(edge, &KEYS, &request).await?);
+        let tag = tag(&request.page(edge).await?);
         if is_known(&known, &tag) {
             return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
         }
     }
-    request.values = values;
-    let page = listing::page(edge, &KEYS, &request).await?;
+    request.query.values = values;
+    let page = request.page(edge).await?;
     let tag = tag(&page);
     if is_known(&known, &tag) {
         return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));

@@ -3,12 +3,9 @@
 use annulus_access::Can;
 use annulus_api::lock::{HeldPlace, Lock, LockClient, LockMode, LockPlace, WaitingPlace};
 use annulus_api::text;
-use annulus_core::changes::Space;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::lock::{
-    Holder, MAX_DESCRIPTION_BYTES, MAX_HOLDERS, MAX_OWNER_BYTES, MAX_WAITING_SHOWN, Name, PlaceView, View,
-};
+use annulus_core::partition::lock::{Holder, Name, PlaceView, View};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use http::request::Parts;
@@ -17,40 +14,10 @@ use serde_json::Value;
 use crate::http::admission::caller::Caller;
 use crate::http::protocol::json::to_json;
 use crate::http::protocol::{failure, query};
-use crate::http::reads::listing::{self, ListKind, ListRequest, Part};
+use crate::http::reads::listing::ListRequest;
 use crate::http::reads::page::write_fields;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
-
-const LOCKS: ListKind<View> = ListKind {
-    cursors: "annulus lock cursor",
-    space: Space::Locks,
-    most: 100,
-    largest: |_, _| {
-        (MAX_HOLDERS + MAX_WAITING_SHOWN) * (size_of::<PlaceView>() + MAX_OWNER_BYTES + MAX_DESCRIPTION_BYTES)
-    },
-    operation: |scan, consistency| Operation::ListLocks { scan, consistency },
-    part: |reply| match reply {
-        Reply::Locks { locks, more, index } => {
-            let items = locks.into_iter().map(|view| (view.name.bytes().clone(), view)).collect();
-            Ok(Part { items, more, index, txns: None })
-        }
-        reply => Err(failure::of_lock(&reply)),
-    },
-    one: |name, consistency| {
-        let name = Name::new(name).map_err(query::invalid_lock_name)?;
-        Ok(Operation::ReadLock { name, consistency })
-    },
-    found: |reply| match reply {
-        Reply::LockView(view) => Ok(view),
-        reply => Err(failure::of_lock(&reply)),
-    },
-    is_skipped: |_| false,
-    bytes: |view| {
-        let places = view.holders.iter().chain(&view.waiting);
-        places.map(|place| size_of::<PlaceView>() + place.owner.len() + place.description.len()).sum()
-    },
-};
 
 /// Returns the holders and the queue of one lock.
 pub(crate) async fn get<R: Router>(
@@ -74,8 +41,8 @@ pub(crate) async fn get<R: Router>(
 /// Returns a page of locks.
 pub(crate) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
     let parameters = query::parameters(query, ["prefix", "limit", "cursor", "consistency", "timeout"])?;
-    let request = ListRequest::read(edge, caller, Can::Inspect, &LOCKS, parameters)?;
-    let page = listing::page(edge, &LOCKS, &request).await?;
+    let request = ListRequest::<View>::read(edge, caller, Can::Inspect, parameters)?;
+    let page = request.page(edge).await?;
     page.respond(|part, _, view| write_fields(part, &lock_json(view)).map(|()| None))
 }
 

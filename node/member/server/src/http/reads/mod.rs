@@ -2,6 +2,5 @@
 
 mod cursor;
 pub(super) mod listing;
-mod listing_batches;
 pub(super) mod moment_reads;
 pub(super) mod page;

@@ -1,8 +1,7 @@
 //! The `moment` parameter of reads.
 
 use annulus_core::id::MomentId;
-use annulus_core::lane::Operation;
-use annulus_core::partition::moment::{MOMENT_LEVEL, Read, Request};
+use annulus_core::partition::moment::MOMENT_LEVEL;
 use annulus_http::Problem;
 
 use crate::http::protocol::query;
@@ -28,13 +27,4 @@ pub(crate) async fn moment_parameter<R: Router>(
     let id = parse_id("moment", moment)?;
     edge.check_level(MOMENT_LEVEL, "`moment`").await?;
     Ok(Some(id))
-}
-
-/// Converts a read of current keys into the same read of a moment, if there is one.
-pub(crate) fn in_moment(operation: Operation, moment: Option<MomentId>) -> Operation {
-    match (operation, moment) {
-        (Operation::Get { key, .. }, Some(id)) => Operation::Moment(Request::Read(Read::Get { id, key })),
-        (Operation::Scan { scan, .. }, Some(id)) => Operation::Moment(Request::Read(Read::Scan { id, scan })),
-        (operation, _) => operation,
-    }
 }
