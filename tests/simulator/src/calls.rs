@@ -75,7 +75,7 @@ impl View for Calls {
         !self.down_until.contains_key(&member)
     }
 
-    /// The simulator does not recover stores.
+    /// The members that a recovery removes never start again.
     fn is_given_up(&self) -> bool {
         false
     }

@@ -28,6 +28,8 @@ pub enum RunError {
     Keyspaces(#[from] keyspaces::violation::Violation),
     #[error("the ring had not settled {0} s after the last fault: {1}")]
     RingNotSettled(u64, String),
+    #[error("the store was not recovered within {0} s: {1}")]
+    NotRecovered(u64, String),
     #[error("member {member} stopped: {}", chain(source))]
     Stopped { member: usize, source: lane::Error },
     #[error("the replica of {group} on member {member} {problem}")]

@@ -19,6 +19,7 @@ use annulus_core::id::{GroupId, RequestId};
 use annulus_core::lane::{GroupWrite, Input, Inspection, Lane, Output, Refusal, Reply, Request, Writes};
 use annulus_core::map::Map;
 use annulus_core::partition;
+use annulus_core::recovery::JUMP;
 use annulus_core::replica::Replica;
 use annulus_core::time::Instant;
 use annulus_storage::{
@@ -232,7 +233,8 @@ impl LaneThreads {
         let Some(collected) = &mut self.collected else { return };
         for replica in self.lane.replicas().filter(|replica| replica.group() != GroupId::MAP) {
             let (group, applied) = (replica.group(), replica.applied().index);
-            let indexes = collected.insert(group, applied).unwrap_or_default() + 1..=applied;
+            // A recovery skips most indexes.
+            let indexes = collected.insert(group, applied).unwrap_or_default().max(applied / JUMP * JUMP) + 1..=applied;
             self.applied_entries.extend(indexes.filter_map(|index| Some((group, index, replica.log_entry(index)?))));
         }
     }

@@ -52,6 +52,8 @@ pub mod node;
 pub mod operated;
 pub mod operator;
 mod profile;
+mod recoveries;
+mod recovery;
 mod releases;
 pub mod requester;
 pub mod ring_checks;

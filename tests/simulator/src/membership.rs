@@ -6,6 +6,7 @@ use annulus_core::frame::{FrameWriter, Hello, Item};
 use annulus_core::id::GroupId;
 use annulus_core::map::Map;
 use annulus_core::membership::{self, Received};
+use annulus_core::recovery::Phase;
 
 use crate::admin::AdminResponse;
 use crate::admin_port::send_admin_response;
@@ -51,7 +52,7 @@ impl Member {
 
     /// Queues a received map for writing, if it is the newest.
     pub(super) fn take_map(&mut self, map: &Arc<Map>, env: &mut Environment) {
-        if !self.can_read(map) {
+        if !self.can_read(map) || self.phase != Phase::Normal {
             return;
         }
         let own = self.id();

@@ -25,6 +25,7 @@ use annulus_core::map::Map;
 use annulus_core::map::level::MemberLevels;
 use annulus_core::message::{Body, PeerMessage};
 use annulus_core::partition::Consistency;
+use annulus_core::recovery::Phase;
 use annulus_core::replica::{Replica, Settings};
 use annulus_core::time::Instant;
 use annulus_storage::{self as storage, Identity, IdentityFile, LaneState, Options};
@@ -91,6 +92,8 @@ pub struct Member {
     pub replaced: bool,
     /// The map on the member's disk, which may be outdated.
     pub map: Option<Arc<Map>>,
+    /// Its part in a recovery, which is also on its disk.
+    pub(super) phase: Phase,
     pub disk: SimulatedDisk,
     pub process: Option<Process>,
     /// Incremented at each start of the process.
@@ -197,6 +200,7 @@ impl Member {
             gone: false,
             replaced: false,
             map: None,
+            phase: Phase::Normal,
             disk,
             process: None,
             life: 0,
@@ -262,6 +266,7 @@ impl Member {
             scenario.check_interval.inspect(|interval| lane.schedule_checks(now, *interval));
             let mine = |group: GroupId| group.0 % scenario.lanes == number;
             match &self.map {
+                _ if self.phase != Phase::Normal => lane.pause(),
                 Some(map) if map.epoch == 1 => lane.bootstrap(map, mine, now)?,
                 Some(map) => lane.adopt(map, mine, now)?,
                 None => {}
@@ -593,6 +598,7 @@ impl Member {
                         env.probed.push(Probed { member, life, group, contents: Contents::Locks(locks) })
                     }
                     Reply::Refused(Refusal::NoReplica) => {}
+                    Reply::Refused(Refusal::NotLeader { .. }) if self.phase != Phase::Normal => {}
                     other => unreachable!("unexpected reply to a stale scan: {other:?}"),
                 }
             }

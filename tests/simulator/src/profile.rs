@@ -47,11 +47,17 @@ pub enum Profile {
     Keyspaces,
     /// Keyspaces during the faults and moments of `Damage`.
     DamagedKeyspaces,
+    /// Listings during the workload and the faults of `Transactions`.
+    Listings,
+    /// Backups and restores during the workload and the faults of `Keyspaces`.
+    Restores,
+    /// Keyspaces lose the majority of their replicas, and the store is recovered during all kinds of faults.
+    Recoveries,
 }
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -74,5 +80,8 @@ impl Profile {
         Self::Damage,
         Self::Keyspaces,
         Self::DamagedKeyspaces,
+        Self::Listings,
+        Self::Restores,
+        Self::Recoveries,
     ];
 }

@@ -81,6 +81,11 @@ impl Ring {
         if first == member { Ok(()) } else { Err(Violation::TwoLeaders(first, member, group, term)) }
     }
 
+    /// Forgets the voters of all groups, because a recovery has replaced them.
+    pub fn forget_configurations(&mut self) {
+        self.configurations.clear();
+    }
+
     /// Checks that every group without a move has the voters of the newest map. A move may end only when no older map
     /// can change the configuration. Call this after each step of a member.
     pub fn check_configurations(&mut self, member: &Member, map: &Map) -> Result<(), Violation> {

@@ -443,8 +443,10 @@ impl Scenario {
             Profile::Locks => self.tune_locks(rng),
             Profile::Watches => self.tune_watches(rng),
             Profile::Moments | Profile::Damage => self.tune_moments(rng),
-            Profile::Keyspaces | Profile::DamagedKeyspaces => self.tune_keyspaces(profile, rng),
+            Profile::Keyspaces | Profile::DamagedKeyspaces | Profile::Restores => self.tune_keyspaces(profile, rng),
+            Profile::Recoveries => self.tune_recoveries(rng),
             Profile::Transactions => self.tune_transactions(rng),
+            Profile::Listings => self.tune_listings(rng),
             _ => self.tune_rings(profile),
         }
     }
@@ -523,7 +525,7 @@ impl Scenario {
     /// Enables all faults. Pauses are long enough for an election.
     fn tune_keyspaces(&mut self, profile: Profile, rng: &mut Rng) {
         self.tune_moments(rng);
-        self.keyspaces = keyspaces::Plan::draw(rng);
+        self.keyspaces = keyspaces::Plan::draw(rng, profile);
         // With the smaller overlay, large deletes often wait for a checkpoint.
         self.limits.overlay_bytes = *rng.pick(&[24 << 10, 64 << 10]);
         self.moment_clients = usize::from(profile == Profile::DamagedKeyspaces);
@@ -538,6 +540,22 @@ impl Scenario {
             self.replacements = 2;
             self.faults.push((1, Kind::LoseVolume));
         }
+    }
+
+    /// Enables all faults, with gaps in which all partitions have a leader. Listings compare the times of different clocks.
+    fn tune_listings(&mut self, rng: &mut Rng) {
+        self.tune_moments(rng);
+        (self.moment_clients, self.clients, self.older_releases) = (0, 1, 0);
+        self.faults.push((6, Kind::ClockRate));
+    }
+
+    /// Only recoveries change the members. Five members are enough for two of them.
+    fn tune_recoveries(&mut self, rng: &mut Rng) {
+        self.tune_keyspaces(Profile::Recoveries, rng);
+        self.keyspaces.recoveries = self.members / 2;
+        (self.clients, self.older_releases) = (0, 0);
+        (self.spares, self.replacements, self.command_gap_us) = (0, 0, None);
+        self.fault_gap_us = 100 * MILLI..=3000 * MILLI;
     }
 
     fn tune_rings(&mut self, profile: Profile) {

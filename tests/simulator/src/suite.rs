@@ -4,7 +4,7 @@ use crate::profile::Profile;
 use crate::world::{Report, run};
 
 /// The seeds that `simulator` runs twice. `seeds` skips them.
-pub const QUICK_SEEDS: [(u64, Profile); 14] = [
+pub const QUICK_SEEDS: [(u64, Profile); 17] = [
     (1, Profile::General),
     (2, Profile::General),
     (3, Profile::Crashes),
@@ -19,6 +19,9 @@ pub const QUICK_SEEDS: [(u64, Profile); 14] = [
     (12, Profile::Moments),
     (13, Profile::Damage),
     (14, Profile::Keyspaces),
+    (15, Profile::Listings),
+    (16, Profile::Restores),
+    (17, Profile::Recoveries),
 ];
 
 /// Runs a seed.

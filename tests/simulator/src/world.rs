@@ -11,7 +11,7 @@
 //! ```
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use annulus_core::bugs;
@@ -33,6 +33,7 @@ use crate::history::{History, StaleRead};
 use crate::keyspaces::coverage::Coverage;
 use crate::keyspaces::keyspace_client::KeyspaceClient;
 use crate::keyspaces::record::Record as KeyspaceRecord;
+use crate::keyspaces::restore_client::RestoreClient;
 use crate::keyspaces::watcher::KeyspaceWatcher;
 use crate::locks::lock_client::{LockClient, Shared};
 use crate::locks::observations::Observations;
@@ -42,12 +43,14 @@ use crate::names::{CLUSTER, members_index};
 use crate::node::Member;
 use crate::operator::{Fences, Goal, Operator, Slot, View};
 use crate::profile::Profile;
+use crate::recoveries::Recoveries;
 use crate::requester::WorldView;
 use crate::ring_checks::{self, Ring};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
-use crate::txns::record::Record as TxnRecord;
+use crate::txns::listing_client::ListingClient;
+use crate::txns::record::{ListingCase, Record as TxnRecord};
 use crate::txns::txn_client::{self, TxnClient};
 use crate::watches::watcher::Watcher;
 use crate::{locks, moments, txns};
@@ -83,6 +86,7 @@ pub struct Report {
     pub answered: usize,
     pub moments: moments::Counts,
     pub keyspaces: Coverage,
+    pub listings: BTreeMap<ListingCase, u64>,
     /// `None` if the run passed.
     pub failure: Option<RunError>,
 }
@@ -113,12 +117,14 @@ pub(super) struct World {
     pub(super) txn_clients: Vec<TxnClient>,
     moment_clients: Vec<MomentClient>,
     keyspace_clients: Vec<KeyspaceClient>,
+    restore_clients: Vec<RestoreClient>,
+    listing_clients: Vec<ListingClient>,
     pub(super) watchers: Vec<Watcher>,
     pub(super) keyspace_watchers: Vec<KeyspaceWatcher>,
     /// Number of connections that watchers have opened.
     pub(super) watch_connections: u64,
     fences: Fences,
-    ring: Ring,
+    pub(super) ring: Ring,
     history: History,
     monotone: Monotone,
     locks: Record,
@@ -134,6 +140,7 @@ pub(super) struct World {
     /// The members that were last seen leading a group in a joint configuration.
     pub(super) joint: BTreeSet<(usize, GroupId)>,
     pub(super) damages: Damages,
+    pub(super) recoveries: Recoveries,
 }
 
 /// Runs one seed to its end.
@@ -194,6 +201,10 @@ impl World {
             first..if scenario.txns.txn_clients == 0 { first } else { first + scenario.txns.txn_clients + 1 };
         let moment_clients = txn_clients.end..txn_clients.end + scenario.moment_clients;
         let keyspace_clients = moment_clients.end..moment_clients.end + scenario.keyspaces.clients;
+        let restore_clients = keyspace_clients.end..keyspace_clients.end + scenario.keyspaces.restore_clients;
+        let listing_clients = restore_clients.end..restore_clients.end + scenario.txns.listing_clients;
+        let restore_clients = restore_clients.map(|number| RestoreClient::new(number, rng.fork())).collect();
+        let listing_clients = listing_clients.map(|number| ListingClient::new(number, rng.fork())).collect();
         let keyspace_clients =
             keyspace_clients.map(|number| KeyspaceClient::new(number, &scenario, rng.fork())).collect();
         let moment_clients = moment_clients.map(|number| MomentClient::new(number, rng.fork())).collect();
@@ -220,6 +231,8 @@ impl World {
             txn_clients,
             moment_clients,
             keyspace_clients,
+            restore_clients,
+            listing_clients,
             watchers,
             keyspace_watchers,
             watch_connections: 0,
@@ -228,6 +241,7 @@ impl World {
             ring_ends: 0,
             joint: BTreeSet::new(),
             damages: Damages::default(),
+            recoveries: Recoveries::default(),
             history: History::default(),
             monotone: Monotone::default(),
             locks: Record::default(),
@@ -263,6 +277,7 @@ impl World {
             answered,
             moments: self.moments.counts,
             keyspaces,
+            listings: self.txns.listings,
             failure,
         }
     }
@@ -289,7 +304,8 @@ impl World {
             last.free = false;
         }
         let users = self.lock_clients.len() + self.txn_clients.len() + self.moment_clients.len();
-        for client in first..first + users + self.keyspace_clients.len() {
+        let users = users + self.keyspace_clients.len() + self.restore_clients.len() + self.listing_clients.len();
+        for client in first..first + users {
             self.env.events.after(300_000, Event::Client { client, what: ClientEvent::Next });
         }
         for watcher in 0..self.watchers.len() {
@@ -343,11 +359,14 @@ impl World {
                 for member in self.members.iter_mut().filter(|m| m.process.is_some() && m.paused_until <= now) {
                     member.probe(&self.scenario, &mut self.env);
                 }
-                ring_checks::check_elections(&self.members, &self.map)?;
-                ring_checks::check_survival(&self.members, &self.map)?;
+                if self.recoveries.is_ring_intact() {
+                    ring_checks::check_elections(&self.members, &self.map)?;
+                    ring_checks::check_survival(&self.members, &self.map)?;
+                }
             }
             Event::Phase => {
                 self.env.events.after(PHASE_EVERY_US, Event::Phase);
+                self.advance_recovery()?;
                 return self.next_phase();
             }
         }
@@ -384,7 +403,9 @@ impl World {
         self.end_if_too_old(index);
         self.silence_in_joint(index);
         self.check_ring()?;
-        self.ring.check_configurations(&self.members[index], &self.map)?;
+        if self.recoveries.is_ring_intact() {
+            self.ring.check_configurations(&self.members[index], &self.map)?;
+        }
         self.check_probed()
     }
 
@@ -406,9 +427,17 @@ impl World {
         Ok(())
     }
 
-    /// Passes an event to a client of locks, transactions, moments or keyspaces.
+    /// Passes an event to a client of locks, transactions, moments, keyspaces, restores or listings.
     fn user_event(&mut self, number: usize, what: ClientEvent) -> Result<(), RunError> {
         let Self { scenario, map, locks, txns, moments, history, env, .. } = self;
+        let others = self.lock_clients.len() + self.txn_clients.len() + self.moment_clients.len();
+        if let Some(number) = number.checked_sub(others + self.keyspace_clients.len()) {
+            if let Some(number) = number.checked_sub(self.restore_clients.len()) {
+                let mut shared = txn_client::Shared { scenario, map, record: txns, history, env };
+                return Ok(self.listing_clients[number].handle(what, &mut shared)?);
+            }
+            return Ok(self.restore_clients[number].handle(what, &scenario.keyspaces, map, env)?);
+        }
         if let Some(number) = number.checked_sub(self.lock_clients.len() + self.txn_clients.len()) {
             if let Some(number) = number.checked_sub(self.moment_clients.len()) {
                 return Ok(self.keyspace_clients[number].handle(what, WorldView { scenario, map }, env)?);
@@ -492,6 +521,9 @@ impl World {
         if level.is_some() {
             return level;
         }
+        if self.recoveries.finished > 0 {
+            return self.unsettled();
+        }
         let operator = self.operators.first()?;
         let off_goal =
             (!operator.has_reached_goal(&self.map)).then(|| format!("map {} is not the goal", self.map.epoch));
@@ -510,6 +542,8 @@ impl World {
                 self.txn_clients.iter_mut().for_each(|txn_client| txn_client.free = false);
                 self.moment_clients.iter_mut().for_each(|moment_client| moment_client.healed_at = Some(now));
                 self.keyspace_clients.iter_mut().for_each(KeyspaceClient::finish);
+                self.restore_clients.iter_mut().for_each(RestoreClient::finish);
+                self.listing_clients.iter_mut().for_each(ListingClient::finish);
                 let keys = 0..self.scenario.keys;
                 self.order(keys.flat_map(|key| [Order::Read(key, Consistency::Linearizable), Order::Put(key, None)]));
                 self.set_goal();
@@ -609,6 +643,8 @@ impl World {
         let are_idle = self.clients.iter().all(Client::is_idle) && self.lock_clients.iter().all(LockClient::is_idle);
         let are_idle = are_idle && self.moment_clients.iter().all(MomentClient::is_idle);
         let are_idle = are_idle && self.keyspace_clients.iter().all(KeyspaceClient::is_idle);
+        let are_idle = are_idle && self.restore_clients.iter().all(RestoreClient::is_idle);
+        let are_idle = are_idle && self.listing_clients.iter().all(ListingClient::is_idle);
         are_idle && self.txn_clients.iter().all(TxnClient::is_idle)
     }
 

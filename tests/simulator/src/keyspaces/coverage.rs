@@ -32,6 +32,24 @@ pub enum Case {
     WatchCompacted,
     /// A round ended with committed entries that were not applied.
     Backlog,
+    /// A keyspace changed between a moment and the end of its export.
+    ChangedDuringBackup,
+    LoadRetried,
+    LoadCancelled,
+    /// Rows arrived after the start of a later step.
+    LateRowsIgnored,
+    Restored,
+    /// A restore had a backup and its later changes.
+    RestoredWithChanges,
+    RestoredWithLeases,
+    RecoveredWithoutLoss,
+    /// A partition lost committed entries.
+    RecoveredWithLoss,
+    RecoveredUnappliedEntries,
+    RecoveredWithLeases,
+    RecoveryInterrupted,
+    /// A restore or a recovery cancelled a watch.
+    WatchRestarted,
 }
 
 /// Number of occurrences of each case.

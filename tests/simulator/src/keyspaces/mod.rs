@@ -6,14 +6,19 @@
 //!                    ▼                          ▼                             │ content of every revision
 //!                  record ◀──revisions───── watcher ──────────────────────────┘
 //! ```
+//!
+//! `restore_client` replaces keyspaces with their `backups`. After a recovery, `log` builds the truth again from the entries that are left.
 
+mod backups;
 mod connections;
 pub mod coverage;
 pub mod generate;
 pub mod keyspace_client;
+mod log;
 pub mod model;
 mod reads;
 pub mod record;
+pub mod restore_client;
 mod serving;
 pub mod sessions;
 pub mod truth;
@@ -23,6 +28,7 @@ pub mod watcher;
 use annulus_core::keyspace_watch::Limits;
 use annulus_core::partition::keyspace::Name;
 
+use crate::profile::Profile;
 use crate::rng::Rng;
 
 /// The keyspaces of a run.
@@ -35,6 +41,9 @@ pub struct Plan {
     pub workload: Workload,
     pub watchers: usize,
     pub limits: Limits,
+    pub restore_clients: usize,
+    /// Number of times that a keyspace loses the majority of its replicas.
+    pub recoveries: usize,
 }
 
 /// The content of random requests.
@@ -61,17 +70,21 @@ impl Plan {
         think_us: 0,
         workload: Workload::SMALL,
         watchers: 0,
+        restore_clients: 0,
+        recoveries: 0,
         limits: Limits { recent_bytes: 0, poll_bytes: 0, batch_bytes: 0 },
     };
 
     /// Draws a workload. Small limits split revisions, and make watches read from replicas.
-    pub fn draw(rng: &mut Rng) -> Self {
+    pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
         Self {
             keyspaces: *rng.pick(&[1, 1, 2]),
             clients: *rng.pick(&[4, 8]),
             think_us: *rng.pick(&[20_000, 60_000]),
             workload: Workload { compacts: rng.chance(800), ..Workload::SMALL },
             watchers: 3,
+            restore_clients: usize::from(profile == Profile::Restores),
+            recoveries: 0,
             limits: Limits {
                 recent_bytes: *rng.pick(&[500, 4000, 1 << 20]),
                 poll_bytes: *rng.pick(&[1000, 64 << 10]),
@@ -81,7 +94,7 @@ impl Plan {
     }
 
     /// Returns the keyspace of the client with this number.
-    fn name(&self, client: usize) -> Name {
+    pub(crate) fn name(&self, client: usize) -> Name {
         format!("keyspace-{}", client % self.keyspaces).parse().expect("a valid name")
     }
 }

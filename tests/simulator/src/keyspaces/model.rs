@@ -11,13 +11,16 @@ use bytes::Bytes;
 /// Size with which each key and each lease counts for the quota, without names and values.
 pub(super) const OVERHEAD_BYTES: u64 = 128;
 
-/// One keyspace, from its creation to its deletion.
+/// One keyspace, from its creation, restore or recovery to the next of these, or to its deletion.
 #[derive(Debug, Default)]
 pub struct Model {
     pub(super) id: u64,
     pub(super) settings: Settings,
     pub(super) is_deleted: bool,
-    /// The partition clock of each revision, from 1 on.
+    /// Number of recoveries before its start.
+    pub(super) recoveries: u32,
+    pub(super) first_revision: u64,
+    /// The partition clock of each revision, from the first on.
     pub(super) revisions_ms: Vec<u64>,
     /// The last revision that the store has finished.
     pub(super) visible: u64,
@@ -43,11 +46,18 @@ pub(super) struct Lease {
 
 impl Model {
     pub(super) fn new(id: u64, settings: Settings, clock_ms: u64) -> Self {
-        Self { id, settings, revisions_ms: vec![clock_ms], visible: 1, ..Self::default() }
+        Self { id, settings, first_revision: 1, revisions_ms: vec![clock_ms], visible: 1, ..Self::default() }
+    }
+
+    /// Continues at this revision. All earlier ones are compacted, and may be removed at once.
+    pub(super) fn restart_at(&mut self, revision: u64, clock_ms: u64) {
+        (self.first_revision, self.visible, self.forced_floor) = (revision, revision, revision);
+        self.revisions_ms = vec![clock_ms];
+        self.compactions.insert(revision, clock_ms);
     }
 
     pub(super) fn revision(&self) -> u64 {
-        self.revisions_ms.len() as u64
+        self.first_revision + self.revisions_ms.len() as u64 - 1
     }
 
     pub(super) fn compacted(&self) -> u64 {
@@ -191,9 +201,14 @@ impl Model {
     }
 
     fn push(&mut self, item: Item, clock_ms: u64) {
-        self.revisions_ms.resize(item.head.position.revision as usize, clock_ms);
+        self.revisions_ms.resize((item.head.position.revision - self.first_revision + 1) as usize, clock_ms);
+        self.insert(item);
+    }
+
+    /// Adds the newest change of a key.
+    pub(super) fn insert(&mut self, item: Item) {
         self.changes_by_key.entry(item.key.clone()).or_default().push(item.clone());
-        self.changes.push(item);
+        self.changes.insert(self.changes.partition_point(|known| known.head.position <= item.head.position), item);
     }
 }
 

@@ -10,10 +10,12 @@ use annulus_core::id::GroupId;
 use annulus_core::map::Map;
 use annulus_core::partition::keyspace::{Command, Failure, Name, Output, Request, Response};
 use annulus_core::partition::{self, Consistency, Entry, Rules};
+use annulus_core::recovery::Loss;
 use annulus_core::replica::Replica;
 use bytes::Bytes;
 
 use super::coverage::{Case, Coverage};
+use super::log::{Log, Survivor};
 use super::truth::{Times, Truth};
 use super::violation::{Violation, require};
 
@@ -21,14 +23,23 @@ use super::violation::{Violation, require};
 #[derive(Debug)]
 pub struct Record {
     map: Arc<Map>,
-    /// The applied index and the content of each partition.
-    partitions: BTreeMap<GroupId, (u64, Truth)>,
+    partitions: BTreeMap<GroupId, Log>,
     /// By the encoded command. Most commands are unique.
     writes: BTreeMap<Bytes, Writes>,
-    /// The highest id and revision that any client has seen.
-    seen: BTreeMap<Name, (u64, u64)>,
+    /// The latest state that any client has seen.
+    seen: BTreeMap<Name, Point>,
+    /// The cases that belong to no partition.
+    coverage: Coverage,
     /// The first failure of an entry.
     pub(crate) violation: Option<Violation>,
+}
+
+/// A state of the keyspace with some name. Later states are greater, although a recovery can return to an earlier id.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Point {
+    recoveries: u32,
+    id: u64,
+    revision: u64,
 }
 
 #[derive(Debug, Default)]
@@ -46,18 +57,25 @@ pub(super) struct Call {
     pub(super) name: Name,
     pub(super) request: Request,
     sent_us: u64,
-    seen: Option<(u64, u64)>,
+    seen: Option<Point>,
 }
 
 impl Record {
     /// Creates the record of a store with the partitions of this map.
     pub fn new(map: Arc<Map>) -> Self {
-        let partitions = (1..=map.partitions()).map(|group| (GroupId(group), (1, Truth::default()))).collect();
-        Self { map, partitions, writes: BTreeMap::new(), seen: BTreeMap::new(), violation: None }
+        let partitions = (1..=map.partitions()).map(|group| (GroupId(group), Log::new())).collect();
+        Self {
+            map,
+            partitions,
+            writes: BTreeMap::new(),
+            seen: BTreeMap::new(),
+            coverage: Coverage::default(),
+            violation: None,
+        }
     }
 
     pub(super) fn truth(&mut self, name: &Name) -> &mut Truth {
-        &mut self.partitions.get_mut(&self.map.partition_of(name.bytes()).group()).expect("a partition").1
+        &mut self.partitions.get_mut(&self.map.partition_of(name.bytes()).group()).expect("a partition").truth
     }
 
     /// Applies an entry that a replica has applied, unless another replica was first.
@@ -68,24 +86,52 @@ impl Record {
     }
 
     fn try_apply(&mut self, group: GroupId, index: u64, entry: Bytes, applied_us: u64) -> Result<(), Violation> {
-        let (applied, truth) = self.partitions.get_mut(&group).expect("a partition");
-        if index <= *applied {
+        let log = self.partitions.get_mut(&group).expect("a partition");
+        if index <= log.applied {
             return Ok(());
         }
-        assert_eq!(std::mem::replace(applied, index) + 1, index, "some replica applies each entry");
+        assert_eq!(std::mem::replace(&mut log.applied, index) + 1, index, "some replica applies each entry");
         if entry.is_empty() {
             return Ok(());
         }
         let entry = Entry::decode(entry).expect("the entry is valid");
         let partition::Command::Keyspace(name, command) = &entry.command else {
-            return truth.apply(index, &entry, Times { sent_us: applied_us, applied_us }).map(drop);
+            return log.append(index, entry, Times { sent_us: applied_us, applied_us }).map(drop);
         };
         let writes = self.writes.entry(encode(name, command)).or_default();
-        let response = truth.apply(index, &entry, Times { sent_us: writes.first_sent_us, applied_us })?;
+        let response = log.append(index, entry.clone(), Times { sent_us: writes.first_sent_us, applied_us })?;
         // The router sends a blocked command again.
         let response = response.filter(|response| response.result != Err(Failure::Blocked));
         writes.applied.extend(response.map(|response| (applied_us, replicated_part(response))));
         writes.check(command)
+    }
+
+    /// Continues a partition at `index`, from the log of this paused replica. Without one, the partition is empty.
+    pub(crate) fn recover(
+        &mut self,
+        group: GroupId,
+        replica: Option<&Replica>,
+        loss: Loss,
+        index: u64,
+        now_us: u64,
+    ) -> Result<(), Violation> {
+        let applied = replica.map_or(0, |replica| replica.applied().index);
+        let rest = (applied + 1..).map_while(|index| Some((index, replica?.log_entry(index)?)));
+        // These entries don't count as applied writes: after a recovery, a repeated request can run a second time.
+        let unapplied = rest.filter(|(_, entry)| !entry.is_empty()).map(|(index, entry)| {
+            let entry = Entry::decode(entry).expect("the entry is valid");
+            let sent_us = match &entry.command {
+                partition::Command::Keyspace(name, command) => self.writes[&encode(name, command)].first_sent_us,
+                _ => now_us,
+            };
+            (index, (entry, Times { sent_us, applied_us: now_us }))
+        });
+        let survivor = Survivor { applied, unapplied: unapplied.collect(), loss };
+        self.partitions.get_mut(&group).expect("a partition").recover(survivor, index)
+    }
+
+    pub(crate) fn count(&mut self, case: Case) {
+        self.coverage.add(case, true);
     }
 
     pub(super) fn send(&mut self, name: Name, request: Request, sent_us: u64) -> Call {
@@ -115,49 +161,58 @@ impl Record {
                 require(is_applied, "a write returns the result of its entry", (response, applied))?;
             }
             (Request::Read(_, _, Consistency::Linearizable | Consistency::Quorum), Some(seen)) => {
-                let is_deleted = header.id == 0 && self.truth(name).model(name, seen.0)?.is_deleted;
-                require(is_deleted || (header.id, header.revision) >= seen, "reads are linearizable", (header, call))?;
+                let is_current = match header.id {
+                    0 => self.truth(name).model(name, seen.id, seen.revision)?.is_deleted,
+                    id => self.point(name, id, header.revision)? >= seen,
+                };
+                require(is_current, "reads are linearizable", (header, call))?;
             }
             _ => {}
         }
         if header.id != 0 && request.consistency() != Some(Consistency::Stale) {
-            self.observe(name, header.id, header.revision);
+            self.observe(name, header.id, header.revision)?;
         }
         Ok(())
     }
 
-    pub(super) fn seen(&self, name: &Name) -> Option<(u64, u64)> {
+    pub(super) fn seen(&self, name: &Name) -> Option<Point> {
         self.seen.get(name).copied()
     }
 
+    pub(super) fn point(&mut self, name: &Name, id: u64, revision: u64) -> Result<Point, Violation> {
+        Ok(Point { recoveries: self.truth(name).model(name, id, revision)?.recoveries, id, revision })
+    }
+
     /// Records a revision that all later linearizable reads must have.
-    pub(super) fn observe(&mut self, name: &Name, id: u64, revision: u64) {
+    pub(super) fn observe(&mut self, name: &Name, id: u64, revision: u64) -> Result<(), Violation> {
+        let point = self.point(name, id, revision)?;
         let seen = self.seen.entry(name.clone()).or_default();
-        *seen = (id, revision).max(*seen);
+        *seen = point.max(*seen);
+        Ok(())
     }
 
     pub(crate) fn check_idle(&self) -> Result<(), Violation> {
-        self.partitions.values().try_for_each(|(_, truth)| truth.check_idle())
+        self.partitions.values().try_for_each(|log| log.truth.check_idle())
     }
 
     /// Counts the replicas that have ended a round with a backlog.
     pub fn count_backlogs<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
         for replica in replicas.filter(|replica| replica.has_backlog()) {
-            self.partitions.entry(replica.group()).and_modify(|(_, truth)| truth.coverage.add(Case::Backlog, true));
+            self.partitions.entry(replica.group()).and_modify(|log| log.truth.coverage.add(Case::Backlog, true));
         }
     }
 
     /// Returns the cases that the run has checked.
     pub fn coverage(&self) -> Coverage {
-        let mut all = Coverage::default();
-        self.partitions.values().for_each(|(_, truth)| all.merge(&truth.coverage));
+        let mut all = self.coverage.clone();
+        self.partitions.values().for_each(|log| all.merge(&log.truth.coverage));
         all
     }
 }
 
 impl Writes {
     fn check(&self, command: &Command) -> Result<(), Violation> {
-        let may_repeat = matches!(command, Command::KeepAlive(_)) && self.allowed > 0;
+        let may_repeat = matches!(command, Command::KeepAlive(_) | Command::Load(_)) && self.allowed > 0;
         require(
             may_repeat || self.applied.len() <= self.allowed,
             "no write is applied twice, or after its rejection",

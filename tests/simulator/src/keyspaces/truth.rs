@@ -1,18 +1,20 @@
 //! Applies the committed entries of one partition to a state machine and to the models, and compares them.
 //!
-//! The store chooses when a lease expires, when a large revision is finished, and when it compacts itself. The models follow
-//! these choices after checking that they are allowed.
+//! The store chooses when a lease expires, when a large revision is finished, when it compacts itself, and the first revision
+//! after a restore or a recovery. The models follow these choices after checking that they are allowed.
 
 use std::collections::BTreeMap;
 
 use annulus_core::bugs::tunable;
-use annulus_core::id::GroupId;
+use annulus_core::id::{GroupId, MomentId};
 use annulus_core::partition::keyspace::{
-    ChangesQuery, Command, Failure, Header, KeyRange, LeaseId, Name, Output, Position, Read, Request, Response, Status,
+    ChangesQuery, Command, Failure, Header, KeyRange, LeaseId, Load, Loaded, Name, Output, Position, Read, Request,
+    Response, Status,
 };
-use annulus_core::partition::{self, Applied, Entry, Partition};
+use annulus_core::partition::{self, Applied, Entry, Partition, moment};
 use annulus_core::state::{MemoryState, TableId};
 
+use super::backups::{Backup, Loading};
 use super::coverage::{Case, Coverage};
 use super::model::{Lease, Model, OVERHEAD_BYTES};
 use super::violation::{Violation, require, same};
@@ -29,6 +31,11 @@ pub struct Truth {
     machine: Partition,
     /// The keyspaces that have had each name, the oldest first.
     models: BTreeMap<Name, Vec<Model>>,
+    backups: BTreeMap<(MomentId, Name), Backup>,
+    loads: BTreeMap<Name, Loading>,
+    recoveries: u32,
+    /// Whether the partition has had a restore or a recovery. New keyspaces then don't start at revision 1.
+    has_restarted: bool,
     pub coverage: Coverage,
 }
 
@@ -44,7 +51,16 @@ impl Default for Truth {
     fn default() -> Self {
         let state = MemoryState::default();
         let machine = Partition::load(&state, TABLE).expect(READABLE);
-        Self { state, machine, models: BTreeMap::new(), coverage: Coverage::default() }
+        Self {
+            state,
+            machine,
+            models: BTreeMap::new(),
+            backups: BTreeMap::new(),
+            loads: BTreeMap::new(),
+            recoveries: 0,
+            has_restarted: false,
+            coverage: Coverage::default(),
+        }
     }
 }
 
@@ -66,8 +82,15 @@ impl Truth {
         self.models.get(name)?.last().filter(|model| !model.is_deleted)
     }
 
-    pub(super) fn model(&self, name: &Name, id: u64) -> Result<&Model, Violation> {
-        let found = self.models.get(name).into_iter().flatten().find(|model| model.id == id);
+    /// Returns the content that a moment must have.
+    pub(super) fn backup(&self, moment: MomentId, name: &Name) -> Option<&Backup> {
+        self.backups.get(&(moment, name.clone()))
+    }
+
+    /// A recovery keeps the id of a keyspace, so the revision selects among its models.
+    pub(super) fn model(&self, name: &Name, id: u64, revision: u64) -> Result<&Model, Violation> {
+        let models = self.models.get(name).into_iter().flatten().filter(|model| model.id == id);
+        let found = models.reduce(|earlier, later| if later.first_revision <= revision { later } else { earlier });
         found.ok_or_else(|| Violation(format!("{name} has never had the id {id}")))
     }
 
@@ -89,8 +112,67 @@ impl Truth {
                 response = Some(applied.response);
             }
             (Applied::Expired(_), _) => before.iter().try_for_each(|status| self.follow(status, times.applied_us))?,
+            (_, partition::Command::Moment(moment::Command::Mark { id, .. })) => {
+                for Status { name, .. } in before {
+                    let model = newest(&mut self.models, &name);
+                    self.backups.entry((*id, name)).or_insert_with(|| Backup::of(model));
+                }
+            }
             _ => {}
         }
+        self.check_statuses()?;
+        // A moment has the state at the end of the revision that was unfinished at its mark.
+        for ((_, name), backup) in &mut self.backups {
+            let model = newest(&mut self.models, name);
+            if model.is_unfinished() && (model.id, model.revision()) == (backup.id, backup.revision) {
+                *backup = Backup::of(model);
+            }
+        }
+        Ok(response)
+    }
+
+    /// Starts a new log at this index. The keyspaces keep their keys and leases.
+    pub(super) fn recover(&mut self, index: u64) -> Result<(), Violation> {
+        self.machine.recover_keyspaces(&mut self.state, index).expect(READABLE);
+        self.reload();
+        self.has_restarted = true;
+        for status in self.machine.keyspaces() {
+            let model = newest(&mut self.models, &status.name);
+            require(status.revision > model.revision(), "a recovery raises the revision", &status)?;
+            model.restart_at(status.revision, self.machine.clock_ms());
+        }
+        self.check_statuses()
+    }
+
+    /// Replaces the state with the result of a recovery. The earlier models stay, for the responses that are still on their way.
+    pub(super) fn continue_from(&mut self, recovered: Self) -> Result<(), Violation> {
+        for model in self.models.values_mut().flatten() {
+            (model.is_deleted, model.forced_floor) = (true, floor(model, self.machine.clock_ms()));
+        }
+        (self.state, self.machine, self.loads) = (recovered.state, recovered.machine, recovered.loads);
+        (self.recoveries, self.has_restarted) = (self.recoveries + 1, true);
+        for (name, mut models) in recovered.models {
+            if let Some(model) = models.pop().filter(|model| !model.is_deleted) {
+                self.coverage.add(Case::RecoveredWithLeases, !model.leases.is_empty());
+                self.add_model(&name, model)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the keyspace that has this name.
+    fn add_model(&mut self, name: &Name, mut model: Model) -> Result<(), Violation> {
+        let earlier = self.models.entry(name.clone()).or_default();
+        let highest = earlier.iter().map(Model::revision).max().filter(|_| self.has_restarted);
+        let rule = "after a restore or a recovery, the revision is higher than before";
+        require(highest < Some(model.first_revision), rule, (name, highest, model.first_revision))?;
+        earlier.iter_mut().for_each(|model| model.is_deleted = true);
+        model.recoveries = self.recoveries;
+        earlier.push(model);
+        Ok(())
+    }
+
+    fn check_statuses(&mut self) -> Result<(), Violation> {
         for status in self.machine.keyspaces() {
             let model = newest(&mut self.models, &status.name);
             let is_next = (model.visible.max(model.revision() - 1)..=model.revision()).contains(&status.revision);
@@ -106,7 +188,51 @@ impl Truth {
                 same("keys, leases and bytes", (status.keys, status.leases, status.bytes), expected)?;
             }
         }
-        Ok(response)
+        Ok(())
+    }
+
+    /// Returns the expected result of a command of a restore, which replaces the keyspace.
+    fn load(&mut self, name: &Name, load: &Load, found: &Response, sent_us: u64) -> Result<Loaded, Violation> {
+        let id = match *load {
+            Load::Begin { restore, settings, .. } => {
+                let Ok(Output::Load(Loaded::Loading { id, .. })) = found.result else {
+                    return Err(Violation(format!("{found:?} is no response to {load:?}")));
+                };
+                if self.loads.get(name).is_none_or(|loading| loading.restore != restore) {
+                    self.loads.insert(name.clone(), Loading::new(id, restore, settings));
+                }
+                id
+            }
+            Load::Rows { id, .. } | Load::Finish { id, .. } | Load::Cancel { id } => id,
+        };
+        let Some(loading) = self.loads.get_mut(name).filter(|loading| loading.id == id) else {
+            return Ok(if self.current(name).is_some_and(|model| model.id == id) {
+                Loaded::Serving
+            } else {
+                Loaded::Gone
+            });
+        };
+        match load {
+            Load::Begin { .. } => {}
+            Load::Rows { step, rows, .. } => self.coverage.add(Case::LateRowsIgnored, !loading.add(*step, rows)),
+            Load::Cancel { .. } => {
+                self.coverage.add(Case::LoadCancelled, self.loads.remove(name).is_some());
+                return Ok(Loaded::Gone);
+            }
+            Load::Finish { tally, .. } if *tally != loading.tally() => return Ok(Loaded::Mismatch),
+            Load::Finish { version_base, .. } => {
+                require(self.models.get(name).into_iter().flatten().all(|model| model.id < id), "ids increase", found)?;
+                require(found.header.revision >= *version_base, "a restore starts far above its backup", found)?;
+                self.coverage.add(if loading.step > 0 { Case::RestoredWithChanges } else { Case::Restored }, true);
+                let clock_ms = self.machine.clock_ms();
+                let mut model = self.loads.remove(name).expect("the load exists").into_model(clock_ms, sent_us);
+                model.restart_at(found.header.revision, clock_ms);
+                self.coverage.add(Case::RestoredWithLeases, !model.leases.is_empty());
+                self.has_restarted = true;
+                return self.add_model(name, model).map(|()| Loaded::Serving);
+            }
+        }
+        Ok(Loaded::Loading { id, step: loading.step })
     }
 
     fn check_command(
@@ -118,12 +244,18 @@ impl Truth {
     ) -> Result<(), Violation> {
         let clock_ms = self.machine.clock_ms();
         let mut expected = match (self.current(name).is_some(), command) {
+            (_, Command::Load(load)) => Ok(Output::Load(self.load(name, load, found, sent_us)?)),
             (true, _) => run(newest(&mut self.models, name), command, clock_ms, sent_us),
             (false, Command::Create(settings)) => {
                 let earlier = self.models.entry(name.clone()).or_default();
                 require(earlier.iter().all(|model| model.id < found.header.id), "ids increase", found)?;
                 self.coverage.add(Case::CreatedAgain, !earlier.is_empty());
-                earlier.push(Model::new(found.header.id, *settings, clock_ms));
+                let mut model = Model::new(found.header.id, *settings, clock_ms);
+                if self.has_restarted {
+                    model.restart_at(found.header.revision, clock_ms);
+                }
+                self.loads.remove(name);
+                self.add_model(name, model)?;
                 Ok(Output::Done)
             }
             (false, _) => Err(Failure::NoKeyspace),
@@ -159,7 +291,8 @@ impl Truth {
         }
         let model = newest(&mut self.models, name);
         if after.compacted > before.compacted {
-            let age_ms = model.revisions_ms.get(after.compacted as usize - 1).map(|at_ms| clock_ms - at_ms);
+            let age_ms =
+                model.revisions_ms.get((after.compacted - model.first_revision) as usize).map(|at_ms| clock_ms - at_ms);
             let is_large = before.history_bytes.max(after.history_bytes) > after.settings.quota_bytes / 8;
             require(
                 is_large || age_ms >= Some(after.settings.history_ms),
@@ -207,26 +340,25 @@ impl Truth {
         response.expect(READABLE)
     }
 
-    /// Returns the revision below which the store may have removed the history.
-    pub(super) fn floor(&self, model: &Model) -> u64 {
-        let is_old = |(_, at_ms): &(&u64, &u64)| **at_ms + tunable(30_000, 1500) <= self.machine.clock_ms();
-        model.compactions.iter().rfind(is_old).map_or(0, |(revision, _)| *revision).max(model.forced_floor)
-    }
-
     /// Checks the keys and events in a response of any replica.
     pub fn check_response(&mut self, name: &Name, request: &Request, response: &Response) -> Result<(), Violation> {
         let Header { id, revision, compacted, .. } = response.header;
         if id == 0 {
-            let is_delete = matches!(request, Request::Write(_, Command::Delete));
-            return require(is_delete || response.result == Err(Failure::NoKeyspace), "a keyspace has an id", response);
+            let needs_none = matches!(request, Request::Write(_, Command::Delete | Command::Load(_)));
+            return require(
+                needs_none || response.result == Err(Failure::NoKeyspace),
+                "a keyspace has an id",
+                response,
+            );
         }
         self.coverage.add_response(request, response);
-        let model = self.model(name, id)?;
+        let model = self.model(name, id, revision)?;
+        let floor = floor(model, self.machine.clock_ms());
         require(revision <= model.visible && compacted <= model.compacted(), "a header is committed", response)?;
         match (request, &response.result) {
             (Request::Write(_, Command::Txn(txn)), Ok(Output::Txn(outcome))) => model.check_pages(txn, outcome),
-            (Request::Read(_, read, _), _) => model.check_read(read, response, self.floor(model)),
-            (Request::Changes(_, query), _) => model.check_changes(query, response, self.floor(model)),
+            (Request::Read(_, read, _), _) => model.check_read(read, response, floor),
+            (Request::Changes(_, query), _) => model.check_changes(query, response, floor),
             _ => Ok(()),
         }
     }
@@ -238,6 +370,12 @@ impl Truth {
             same("last finished revision", model.visible, model.revision())
         })
     }
+}
+
+/// Returns the revision below which the store may have removed the history.
+fn floor(model: &Model, clock_ms: u64) -> u64 {
+    let is_old = |(_, at_ms): &(&u64, &u64)| **at_ms + tunable(30_000, 1500) <= clock_ms;
+    model.compactions.iter().rfind(is_old).map_or(0, |(revision, _)| *revision).max(model.forced_floor)
 }
 
 /// Returns how far a history is beyond its limit. From 1 on, a put may end the delay of its removal. From 2 on, puts may wait.
@@ -258,7 +396,7 @@ fn run(model: &mut Model, command: &Command, clock_ms: u64, sent_us: u64) -> Res
             model.settings.quota_bytes = quota_bytes.unwrap_or(model.settings.quota_bytes);
             model.settings.history_ms = history_ms.unwrap_or(model.settings.history_ms);
         }
-        Command::Load(_) => unreachable!("no client restores a keyspace"),
+        Command::Load(_) => unreachable!("the caller applies loads"),
         Command::Delete => model.is_deleted = true,
         Command::Txn(_) | Command::Revoke(_) if model.is_unfinished() => return Err(Failure::Blocked),
         Command::Txn(txn) => return model.txn(txn, clock_ms).map(Output::Txn),

@@ -9,7 +9,7 @@ use super::Plan;
 use super::coverage::Case;
 use super::generate::Generator;
 use super::model::Model;
-use super::record::Record;
+use super::record::{Point, Record};
 use super::violation::{Violation, require, same};
 use crate::rng::Rng;
 
@@ -33,8 +33,8 @@ pub struct KeyspaceWatcher {
 struct Watch {
     /// Its start is the first revision that the watch has not received.
     create: Create,
-    /// The highest id and revision that any client had seen before the watch was requested.
-    seen: Option<(u64, u64)>,
+    /// The latest state that any client had seen before the watch was requested.
+    seen: Option<Point>,
     /// The id of the keyspace, once the current connection has created the watch.
     created_in: Option<u64>,
     /// The member that has sent the last events.
@@ -98,12 +98,8 @@ impl KeyspaceWatcher {
         require(continues != self.parts.is_empty(), "the parts of a revision are consecutive", &response)?;
         match response {
             Response::Created { watch, revision } => {
-                let watch = self.watch(watch)?;
-                require(
-                    Some((id, revision)) >= watch.seen,
-                    "the start of a watch is linearizable",
-                    (revision, &watch),
-                )?;
+                let (start, watch) = (record.point(&self.name, id, revision)?, self.watch(watch)?);
+                require(Some(start) >= watch.seen, "the start of a watch is linearizable", (revision, &watch))?;
                 same("state of a new watch", watch.created_in.replace(id), None)?;
                 if watch.create.start_revision == 0 {
                     watch.create.start_revision = revision.cast_signed() + 1;
@@ -113,12 +109,13 @@ impl KeyspaceWatcher {
             Response::Cancelled { watch, .. } => drop(self.watches.remove(&watch)),
             Response::Compacted { watch, compacted } => {
                 let (next, truth) = (self.watch(watch)?.next(), record.truth(&self.name));
-                let model = truth.model(&self.name, id)?;
+                let model = truth.model(&self.name, id, compacted)?;
                 let is_lost = model.is_deleted || next < compacted && compacted <= model.compacted();
                 require(is_lost, "only a compacted watch is cancelled", (compacted, self.watches.remove(&watch)))?;
-                truth.coverage.add(Case::WatchCompacted, true);
+                let is_restart = truth.current(&self.name).is_some_and(|current| next < current.first_revision);
+                truth.coverage.add(if is_restart { Case::WatchRestarted } else { Case::WatchCompacted }, true);
             }
-            Response::Events { watch, revision, events } => self.advance(watch, (id, revision), &events, record)?,
+            Response::Events { watch, revision, events } => self.advance(watch, id, revision, &events, record)?,
             Response::Part { events, pass: Pass::Measure { is_first: true }, .. } => self.measured = events,
             Response::Part { events, pass: Pass::Measure { .. }, .. } => self.measured.extend(events),
             Response::Part { events, pass: Pass::Send { is_last: false, .. }, .. } => self.parts.extend(events),
@@ -126,13 +123,13 @@ impl KeyspaceWatcher {
                 let events = [std::mem::take(&mut self.parts), events].concat();
                 same("number of measured events", self.measured.len(), events.len())?;
                 record.truth(&self.name).coverage.add(Case::WatchParts, true);
-                self.advance(watch, (id, revision), &events, record)?;
+                self.advance(watch, id, revision, &events, record)?;
             }
-            Response::Progress { watch: Some(watch), revision } => self.advance(watch, (id, revision), &[], record)?,
+            Response::Progress { watch: Some(watch), revision } => self.advance(watch, id, revision, &[], record)?,
             Response::Progress { watch: None, revision } => {
                 let created = self.watches.values().filter(|watch| watch.created_in.is_some());
                 for watch in created.map(|watch| watch.create.id).collect::<Vec<_>>() {
-                    self.advance(watch, (id, revision), &[], record)?;
+                    self.advance(watch, id, revision, &[], record)?;
                 }
             }
         }
@@ -147,15 +144,21 @@ impl KeyspaceWatcher {
     fn advance(
         &mut self,
         watch: WatchId,
-        (id, revision): (u64, u64),
+        id: u64,
+        revision: u64,
         events: &[Event],
         record: &mut Record,
     ) -> Result<(), Violation> {
-        record.observe(&self.name, id, revision);
+        record.observe(&self.name, id, revision)?;
         let (truth, member) = (record.truth(&self.name), self.connection.1);
-        let (model, watch) = (truth.model(&self.name, id)?, self.watch(watch)?);
+        let (model, watch) = (truth.model(&self.name, id, revision)?, self.watch(watch)?);
         let is_in_order = watch.created_in == Some(id) && watch.next() <= revision + 1 && revision <= model.visible;
         require(is_in_order, "the revision of a watch exists, and never falls", (revision, &watch))?;
+        require(
+            watch.next() >= model.first_revision,
+            "a restore or a recovery cancels all watches",
+            (revision, &watch),
+        )?;
         model.check_events(events, &watch.missing(model, revision), watch.create.with_previous, model.compacted())?;
         watch.create.start_revision = revision.cast_signed() + 1;
         truth.coverage.add(if events.is_empty() { Case::WatchProgress } else { Case::WatchEvents }, true);
@@ -168,7 +171,7 @@ impl KeyspaceWatcher {
         let Some(model) = record.truth(&self.name).current(&self.name) else { return Ok(()) };
         self.watches.values().try_for_each(|watch| {
             let is_current = watch.created_in == Some(model.id) && watch.missing(model, model.visible).is_empty();
-            require(is_current, "every event arrives", (self.connection, watch))
+            require(is_current && watch.next() >= model.first_revision, "every event arrives", (self.connection, watch))
         })
     }
 }

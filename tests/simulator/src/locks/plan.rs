@@ -72,6 +72,7 @@ impl Plan {
     /// Draws a workload. Profiles that target other bugs get little lock traffic, so that it does not hide them.
     pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
         let (lock_clients, think_ms) = match profile {
+            Profile::Recoveries => return Self::NONE,
             Profile::Locks => (*rng.pick(&[6, 9, 12]), 100),
             Profile::General => (*rng.pick(&[0, 3, 6]), *rng.pick(&[50, 200])),
             // Write few entries, so that an isolated replica does not fall behind.

@@ -8,7 +8,7 @@
 //!  and of transactions
 //! ```
 
-mod calls;
+pub(crate) mod calls;
 pub mod checks;
 pub mod moment_client;
 mod reading;

@@ -6,6 +6,7 @@
 //!             generate ───────┘   ├──writes of the keys that all clients use──▶ the history of keys
 //!                                 ▼
 //!                    record: responses ──▶ checks: atomicity; graph: strict serializability
+//!                       └──▶ pages: the results of listing_client
 //! ```
 //!
 //! An account contains a balance and the ids of all transactions that have written it. Each value therefore shows which
@@ -19,6 +20,8 @@ pub mod checks;
 mod final_checks;
 pub mod generate;
 pub mod graph;
+pub mod listing_client;
+mod pages;
 pub mod plan;
 pub mod record;
 mod runner;

@@ -10,6 +10,7 @@ use crate::rng::Rng;
 pub struct Plan {
     /// Number of transaction clients.
     pub txn_clients: usize,
+    pub listing_clients: usize,
     pub accounts: usize,
     /// Number of keys for the baton. With 0, there is no baton.
     pub places: usize,
@@ -37,6 +38,7 @@ impl Plan {
     /// No transactions at all.
     pub const NONE: Self = Self {
         txn_clients: 0,
+        listing_clients: 0,
         accounts: 0,
         places: 0,
         think_us: 0..=0,
@@ -53,7 +55,8 @@ impl Plan {
     /// Draws a workload. Profiles that target other bugs get few transactions, so that these do not hide them.
     pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
         let (txn_clients, think_ms) = match profile {
-            Profile::Transactions | Profile::Moments | Profile::Damage => {
+            Profile::Recoveries => return Self::NONE,
+            Profile::Transactions | Profile::Moments | Profile::Damage | Profile::Listings => {
                 (*rng.pick(&[4, 6, 9]), *rng.pick(&[20, 60, 150]))
             }
             Profile::General => (*rng.pick(&[0, 2, 4]), *rng.pick(&[50, 200])),
@@ -64,6 +67,7 @@ impl Plan {
         let timeouts_ms = if profile == Profile::Transactions { [300, 1500, 5000] } else { [300, 1000, 3000] };
         Self {
             txn_clients,
+            listing_clients: if profile == Profile::Listings { 3 } else { 0 },
             accounts: *rng.pick(&[2, 4, 6]),
             places: *rng.pick(&[0, 2, 3]),
             think_us: 1000..=think_ms * 1000,

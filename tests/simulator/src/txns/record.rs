@@ -51,6 +51,20 @@ pub struct WrittenValue {
     pub version: Option<u64>,
 }
 
+/// A situation that some listings must have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ListingCase {
+    /// A page with several accounts was checked.
+    Page,
+    /// Such a page started after a cursor.
+    LaterPage,
+    /// A page was discarded because of a transaction.
+    Conflict,
+    MergedByLane,
+    /// A value was read after its key.
+    SingleRead,
+}
+
 /// All transactions and account reads of a run.
 #[derive(Debug, Default)]
 pub struct Record {
@@ -63,9 +77,14 @@ pub struct Record {
     pub last: Option<usize>,
     /// The value that each transaction writes to each account.
     pub written_values: BTreeMap<(AccountId, TxnId), WrittenValue>,
+    pub listings: BTreeMap<ListingCase, u64>,
 }
 
 impl Record {
+    pub(super) fn count(&mut self, case: ListingCase, has_occurred: bool) {
+        *self.listings.entry(case).or_default() += u64::from(has_occurred);
+    }
+
     /// Returns the baton's account number.
     pub fn baton(&self) -> AccountId {
         self.accounts

@@ -22,6 +22,10 @@ pub enum Violation {
     },
     #[error("the baton was in two places: {seen:?}")]
     TwoBatons { seen: Vec<Option<TxnId>> },
+    #[error("a page shows transaction {txn} in the accounts {shown:?}, but must also show it in {missing:?}")]
+    IncompletePage { txn: TxnId, shown: BTreeSet<AccountId>, missing: BTreeSet<AccountId> },
+    #[error("a listing has failed: {0}")]
+    ListingFailed(String),
     #[error("a repeated transaction got a different response: {answer}")]
     AnsweredTwice { answer: String },
     /// A transaction was applied to only some of its accounts.

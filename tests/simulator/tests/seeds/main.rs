@@ -6,6 +6,7 @@
 use annulus_simulator::faults::{self, Counters, Fault};
 use annulus_simulator::keyspaces::coverage::{Case, Coverage};
 use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};
+use annulus_simulator::txns::record::ListingCase;
 use annulus_simulator::{Profile, Report, moments, seeds};
 
 /// Default for `ANNULUS_SEEDS`.
@@ -81,8 +82,16 @@ fn damage_is_found_and_repaired() {
 fn targeted_profiles_pass_without_planted_bugs() {
     let count = seed_count().div_ceil(40);
     // The other tests run more seeds of these profiles.
-    let own_tests =
-        [Profile::General, Profile::Moments, Profile::Damage, Profile::Keyspaces, Profile::DamagedKeyspaces];
+    let own_tests = [
+        Profile::General,
+        Profile::Moments,
+        Profile::Damage,
+        Profile::Keyspaces,
+        Profile::DamagedKeyspaces,
+        Profile::Listings,
+        Profile::Restores,
+        Profile::Recoveries,
+    ];
     let others = Profile::ALL.into_iter().filter(|profile| !own_tests.contains(profile));
     let failures: Vec<String> =
         others.flat_map(|profile| run_seeds(count, profile, drop)).filter_map(|(_, ran)| ran.err()).collect();
@@ -118,6 +127,46 @@ fn keyspaces_match_their_model() {
     let of_members = [Fault::Crash, Fault::Pause, Fault::ClockRate, Fault::Cut, Fault::OlderReleaseRejected];
     for fault in of_members.into_iter().chain([Fault::WriteLost, Fault::MoveFinished, Fault::ReplicaRepaired]) {
         assert!(counters.of(fault) > 0, "{fault:?} never happened");
+    }
+}
+
+/// Asserts that a share of the seeds passes. Returns a part of each report.
+fn passed_runs<T: Send>(profile: Profile, keep: fn(Report) -> T) -> Vec<T> {
+    let runs = run_seeds(seed_count().div_ceil(10).max(SEEDS), profile, keep);
+    let failures: Vec<&str> = runs.iter().filter_map(|(_, ran)| ran.as_ref().err()).map(String::as_str).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    runs.into_iter().filter_map(|(_, ran)| ran.ok()).collect()
+}
+
+fn keyspace_coverage(profile: Profile) -> Coverage {
+    let mut coverage = Coverage::default();
+    passed_runs(profile, |report| report.keyspaces).iter().for_each(|covered| coverage.merge(covered));
+    println!("{profile:?}: {coverage:?}");
+    coverage
+}
+
+#[test]
+fn restored_keyspaces_match_their_backups() {
+    let coverage = keyspace_coverage(Profile::Restores);
+    coverage.assert_has(&[Case::ChangedDuringBackup, Case::LoadRetried, Case::LoadCancelled, Case::LateRowsIgnored]);
+    coverage.assert_has(&[Case::Restored, Case::RestoredWithChanges, Case::RestoredWithLeases, Case::WatchRestarted]);
+}
+
+#[test]
+fn recovered_keyspaces_match_their_surviving_copies() {
+    let coverage = keyspace_coverage(Profile::Recoveries);
+    coverage.assert_has(&[Case::RecoveredWithLoss, Case::RecoveredWithoutLoss, Case::RecoveredUnappliedEntries]);
+    coverage.assert_has(&[Case::RecoveredWithLeases, Case::RecoveryInterrupted, Case::WatchRestarted]);
+}
+
+#[test]
+fn pages_show_transactions_completely_or_not_at_all() {
+    use ListingCase::{Conflict, LaterPage, MergedByLane, Page, SingleRead};
+    let runs = passed_runs(Profile::Listings, |report| report.listings);
+    for case in [Page, LaterPage, Conflict, MergedByLane, SingleRead] {
+        let count: u64 = runs.iter().filter_map(|counts| counts.get(&case)).sum();
+        println!("{case:?}: {count}");
+        assert!(count >= runs.len() as u64, "{case:?} is too rare");
     }
 }
 

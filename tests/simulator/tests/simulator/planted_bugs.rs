@@ -342,6 +342,26 @@ fn a_keyspace_that_removes_too_much_history_is_caught() {
 }
 
 #[test]
+fn a_page_with_a_part_of_a_transaction_is_caught() {
+    is_caught(Bug::ListingIgnoresLaterPrepare, Profile::Listings);
+}
+
+#[test]
+fn a_restored_lease_without_its_full_ttl_is_caught() {
+    is_caught(Bug::RestoredLeaseNotRenewed, Profile::Restores);
+}
+
+#[test]
+fn a_recovery_that_reuses_lost_revisions_is_caught() {
+    is_caught(Bug::RecoveryReusesRevisions, Profile::Recoveries);
+}
+
+#[test]
+fn a_recovery_that_drops_unapplied_entries_is_caught() {
+    is_caught(Bug::RecoveryDropsUnapplied, Profile::Recoveries);
+}
+
+#[test]
 fn a_gap_in_a_keyspace_watch_is_caught() {
     is_caught(Bug::KeyspaceWatchGap, Profile::Keyspaces);
 }

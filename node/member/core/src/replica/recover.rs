@@ -7,6 +7,7 @@ use annulus_types::id::GroupId;
 use bytes::Bytes;
 use raft::eraftpb::HardState;
 
+use crate::bugs::{Bug, planted};
 use crate::codec;
 use crate::codec::{Reader, Writer};
 use crate::group::{
@@ -201,7 +202,9 @@ impl Recovering {
         self.check_continuous()?;
         let table = self.table();
         let mut machine = Machine::load(state, table)?;
-        for entry in self.log.unapplied().filter(|entry| !entry.data.is_empty()) {
+        for entry in
+            self.log.unapplied().filter(|entry| !entry.data.is_empty() && !planted(Bug::RecoveryDropsUnapplied))
+        {
             machine.apply(state, entry.index, entry.data.clone())?;
         }
         if let Machine::Partition(partition) = &mut machine {

@@ -2,6 +2,7 @@
 
 use annulus_types::keyspace::{MAX_PER_PARTITION, Name, Settings};
 
+use crate::bugs::{Bug, planted};
 use crate::partition::context::Context;
 use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::editor::Editor;
@@ -107,7 +108,8 @@ pub(crate) fn raise_revisions(
         while keyspace.unfinished.is_some() {
             Editor::new(context, keyspace, moments).continue_revision()?;
         }
-        keyspace.restart_at(context.version().max(keyspace.revision + VERSION_GAP));
+        let raised = context.version().max(keyspace.revision + VERSION_GAP);
+        keyspace.restart_at(if planted(Bug::RecoveryReusesRevisions) { keyspace.revision + 1 } else { raised });
         context.delay_write();
         context.schedule_expiry(0);
     }

@@ -17,6 +17,7 @@ use annulus_types::keyspace::{MAX_PER_PARTITION, Name, Settings};
 use annulus_types::keyspace_record::{KeyState, Row};
 use annulus_types::tally::Tally;
 
+use crate::bugs::{Bug, planted};
 use crate::partition::context::Context;
 use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::editor::Editor;
@@ -175,7 +176,8 @@ impl<'a> Loader<'a> {
         let replaced = self.directory.get(&name).map_or(0, |keyspace| keyspace.revision.saturating_add(1));
         let keyspace = self.directory.activate(id);
         keyspace.restart_at(min_revision.max(keyspace.revision.max(replaced).saturating_add(1)));
-        (keyspace.swept, keyspace.restored_ms) = (Position::after(keyspace.revision), self.context.clock_ms());
+        keyspace.swept = Position::after(keyspace.revision);
+        keyspace.restored_ms = if planted(Bug::RestoredLeaseNotRenewed) { 0 } else { self.context.clock_ms() };
         self.context.delay_write();
         self.context.schedule_expiry(0);
         keyspace.revision
