@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
-use crate::codec::{Reader, Result, Writer};
+use crate::codec::{Codec, Reader, Result, Writer};
 use crate::state::{self, State, TableId, View, Visit};
 
 /// Number of reads that [`Counting`] remembers. A write usually replaces a record that was just read.
@@ -48,13 +48,12 @@ impl Tallies {
 
 /// Writes a tally.
 pub fn write_tally(writer: &mut Writer, tally: Tally) {
-    writer.u64(tally.count);
-    writer.u64(tally.hash);
+    Tally::write(writer, &tally);
 }
 
 /// Reads a tally.
 pub fn read_tally(reader: &mut Reader) -> Result<Tally> {
-    Ok(Tally::new(reader.u64()?, reader.u64()?))
+    Tally::read(reader)
 }
 
 /// Whether the tallies include a record. `uncounted` is the first key that they do not include yet.
