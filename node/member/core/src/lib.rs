@@ -23,6 +23,8 @@ pub mod bugs;
 pub mod changes;
 pub mod codec;
 pub mod flow;
+#[cfg(test)]
+mod format_tests;
 pub mod frame;
 pub mod group;
 pub mod id;

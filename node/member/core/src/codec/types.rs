@@ -169,6 +169,9 @@ impl<T, C: Codec<T>, const ID: u8> Codec<T> for Except<C, ID> {
     }
 
     fn read(reader: &mut Reader) -> Result<T> {
+        // No example can have this id here.
+        #[cfg(test)]
+        crate::codec::pinned::note_row(std::any::type_name::<C>(), &[], ID);
         if reader.peek()? == ID { Err(reader.unknown(ID)) } else { C::read(reader) }
     }
 }

@@ -42,6 +42,7 @@ struct Generator {
     flags: Vec<(Site, bool)>,
     /// Ids after which the decoder has continued.
     accepted: BTreeMap<Site, Vec<u8>>,
+    visits: BTreeMap<Site, usize>,
     last_id: Option<(Site, u8)>,
     rejections: BTreeSet<Site>,
 }
@@ -69,7 +70,12 @@ impl Generator {
 
     fn id(&mut self, site: Site) -> u8 {
         let known = self.accepted.get(site).map_or(0, Vec::len);
-        let id = if known == 0 || (self.bytes.len() < 300 && self.below(8) == 0) {
+        let visits = self.visits.entry(site).or_default();
+        *visits += 1;
+        // The first visits try each id, so that rare places also find all of theirs.
+        let id = if *visits <= 36 {
+            (*visits - 1) as u8
+        } else if known == 0 || (self.bytes.len() < 300 && self.below(8) == 0) {
             let limit = [6, 16, 36][self.below(3)];
             self.below(limit) as u8
         } else {
@@ -338,7 +344,7 @@ impl Comparison {
                 values += 1;
             }
         };
-        let factor = if matches!(format, "operation" | "reply" | "entry" | "item") { 20 } else { 1 };
+        let factor = if matches!(format, "operation" | "reply" | "entry" | "item") { 40 } else { 1 };
         for case in 0..self.cases * factor {
             let is_extreme = case % 2 == 1;
             GENERATOR.with_borrow_mut(|it| {

@@ -338,6 +338,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::codec::pinned::Examples;
+
+    #[test]
+    fn records_keep_their_bytes() {
+        Examples::new(include_str!("../../tests/fixtures/pinned/partition.txt"))
+            .record("idempotency", Idempotency::encode, Idempotency::decode)
+            .record("fence", |fence| FenceRecord::encode(*fence), FenceRecord::decode)
+            .finish();
+    }
 
     fn outcome() -> impl Strategy<Value = Outcome> {
         prop_oneof![

@@ -47,3 +47,16 @@ pub(super) fn decode_progress(bytes: Bytes) -> Result<Progress> {
 #[cfg(test)]
 #[path = "../../old/partition_check_codec.rs"]
 pub(crate) mod old;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::pinned::Examples;
+
+    #[test]
+    fn records_keep_their_bytes() {
+        Examples::new(include_str!("../../../tests/fixtures/pinned/checks.txt"))
+            .record("progress", encode_progress, decode_progress)
+            .finish();
+    }
+}

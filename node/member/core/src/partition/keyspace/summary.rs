@@ -203,3 +203,16 @@ encodings! {
 #[cfg(test)]
 #[path = "../../old/partition_keyspace_summary.rs"]
 pub(crate) mod old;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::pinned::Examples;
+
+    #[test]
+    fn records_keep_their_bytes() {
+        Examples::new(include_str!("../../../tests/fixtures/pinned/keyspaces.txt"))
+            .record("keyspace", Keyspace::encode, Keyspace::decode)
+            .finish();
+    }
+}

@@ -100,6 +100,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::codec::pinned::Examples;
+
+    #[test]
+    fn records_keep_their_bytes() {
+        Examples::new(include_str!("../../../tests/fixtures/pinned/locks.txt"))
+            .value("lock", write_lock, read_lock)
+            .finish();
+    }
 
     fn place() -> impl Strategy<Value = Place> {
         let bytes = || vec(any::<u8>(), 0..9).prop_map(Bytes::from);

@@ -84,3 +84,17 @@ impl FinishedRecord {
 #[cfg(test)]
 #[path = "../../old/partition_txn_record.rs"]
 pub(crate) mod old;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::pinned::Examples;
+
+    #[test]
+    fn records_keep_their_bytes() {
+        Examples::new(include_str!("../../../tests/fixtures/pinned/transactions.txt"))
+            .record("open", OpenRecord::encode, OpenRecord::decode)
+            .record("finished", FinishedRecord::encode, FinishedRecord::decode)
+            .finish();
+    }
+}
