@@ -246,7 +246,3 @@ pub fn read_payload(payload: Bytes, checksum: u32) -> Result<Vec<Item>> {
     }
     Ok(items)
 }
-
-#[cfg(test)]
-#[path = "old/frame.rs"]
-pub(crate) mod old;

@@ -156,7 +156,3 @@ pub(crate) fn read_tombstone(reader: &mut Reader) -> Result<Tombstone> {
 pub(crate) fn read_configuration_without_epoch(reader: &mut Reader) -> Result<Configuration> {
     WithoutEpoch::read(reader)
 }
-
-#[cfg(test)]
-#[path = "old/group.rs"]
-pub(crate) mod old;

@@ -47,6 +47,3 @@ pub mod time;
 pub mod txn;
 pub mod wal;
 pub mod watch;
-
-#[cfg(test)]
-mod old;

@@ -245,7 +245,3 @@ fn optional_numbers(message: &Message, stamp: u64) -> [u64; 8] {
         stamp,
     ]
 }
-
-#[cfg(test)]
-#[path = "old/message.rs"]
-pub(crate) mod old;

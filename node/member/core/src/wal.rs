@@ -72,7 +72,3 @@ fn read_group(reader: &mut Reader, version: u8) -> Result<GroupWrite> {
     write.entries = reader.list(Entry::read)?;
     Ok(write)
 }
-
-#[cfg(test)]
-#[path = "old/wal.rs"]
-pub(crate) mod old;

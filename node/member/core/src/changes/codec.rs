@@ -68,7 +68,3 @@ pub fn write_filter(writer: &mut Writer, filter: &Filter) {
     writer.list(filter.selectors(), Selector::write);
     writer.bool(filter.values);
 }
-
-#[cfg(test)]
-#[path = "../old/changes_codec.rs"]
-pub(crate) mod old;

@@ -84,7 +84,7 @@ pub(crate) fn written(write: impl FnOnce(&mut Writer)) -> Bytes {
     writer.finish()
 }
 
-pub(crate) fn read_all<T>(bytes: Bytes, read: fn(&mut Reader) -> Result<T>) -> Result<T> {
+fn read_all<T>(bytes: Bytes, read: fn(&mut Reader) -> Result<T>) -> Result<T> {
     let mut reader = Reader::new(bytes, "example");
     let value = read(&mut reader)?;
     reader.end().map(|()| value)

@@ -259,10 +259,6 @@ impl Changed {
 }
 
 #[cfg(test)]
-#[path = "../old/map_change.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use super::super::model::tests::{bootstrap, members};
     use super::super::{MemberState, command};

@@ -114,7 +114,3 @@ impl Codec for Map {
 
 /// The highest level that this release supports. It also supports all lower levels.
 pub const SUPPORTED: u16 = 15;
-
-#[cfg(test)]
-#[path = "../old/map_codec.rs"]
-pub(crate) mod old;

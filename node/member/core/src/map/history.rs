@@ -159,10 +159,6 @@ encodings! {
 }
 
 #[cfg(test)]
-#[path = "../old/map_history.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use super::super::model::tests::{bootstrap, members};
     use super::*;

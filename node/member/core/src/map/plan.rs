@@ -253,7 +253,3 @@ encodings! {
         7 => NotKnownYet,
     }
 }
-
-#[cfg(test)]
-#[path = "../old/map_plan.rs"]
-pub(crate) mod old;

@@ -126,7 +126,3 @@ encodings! {
         3 => StaleFence(highest: u64),
     }
 }
-
-#[cfg(test)]
-#[path = "../old/map_policy.rs"]
-pub(crate) mod old;

@@ -236,10 +236,6 @@ encodings! {
 }
 
 #[cfg(test)]
-#[path = "../old/map_report.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use super::*;
 

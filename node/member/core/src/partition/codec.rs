@@ -118,7 +118,3 @@ impl Codec<Outcome> for TimedOutcome {
         Ok(Outcome::Written { version, created, ttl_ms: Some(reader.u64()?) })
     }
 }
-
-#[cfg(test)]
-#[path = "../old/partition_codec.rs"]
-pub(crate) mod old;

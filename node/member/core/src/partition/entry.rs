@@ -189,7 +189,3 @@ impl Entry {
         Ok(Self { clock_ms, rules, command })
     }
 }
-
-#[cfg(test)]
-#[path = "../old/partition_entry.rs"]
-pub(crate) mod old;

@@ -329,10 +329,6 @@ fn versioned(bytes: Bytes, what: &'static str) -> Result<Reader> {
 }
 
 #[cfg(test)]
-#[path = "../old/partition_record.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;

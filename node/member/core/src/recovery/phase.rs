@@ -80,7 +80,3 @@ encodings! {
         3 => GivenUp,
     }
 }
-
-#[cfg(test)]
-#[path = "../old/recovery_phase.rs"]
-pub(crate) mod old;

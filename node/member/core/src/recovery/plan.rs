@@ -136,7 +136,3 @@ fn keep_enough_members(map: &mut Map) {
         }
     }
 }
-
-#[cfg(test)]
-#[path = "../old/recovery_plan.rs"]
-pub(crate) mod old;

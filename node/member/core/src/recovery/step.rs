@@ -47,7 +47,3 @@ impl Request {
         FORMAT.decode(bytes)
     }
 }
-
-#[cfg(test)]
-#[path = "../old/recovery_step.rs"]
-pub(crate) mod old;

@@ -75,7 +75,3 @@ impl Survey {
         Ok(Self { phase, map, copies: copies.into_iter().collect() })
     }
 }
-
-#[cfg(test)]
-#[path = "../old/recovery_survey.rs"]
-pub(crate) mod old;

@@ -153,7 +153,3 @@ encodings! {
     }
     struct Changed { epoch: u64, joined: Vec<MemberId>, leaving: Vec<MemberId>, updated: Vec<MemberId> }
 }
-
-#[cfg(test)]
-#[path = "../old/request_codec.rs"]
-pub(crate) mod old;

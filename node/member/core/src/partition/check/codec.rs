@@ -45,10 +45,6 @@ pub(super) fn decode_progress(bytes: Bytes) -> Result<Progress> {
 }
 
 #[cfg(test)]
-#[path = "../../old/partition_check_codec.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec::pinned::Examples;

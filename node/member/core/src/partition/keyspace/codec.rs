@@ -192,7 +192,3 @@ encodings! {
     struct Changes { events: Vec<Event>, next: Position, is_current: bool }
     struct Event { item: Item, previous: Option<Item> }
 }
-
-#[cfg(test)]
-#[path = "../../old/partition_keyspace_codec.rs"]
-pub(crate) mod old;

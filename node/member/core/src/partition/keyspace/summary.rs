@@ -201,10 +201,6 @@ encodings! {
 }
 
 #[cfg(test)]
-#[path = "../../old/partition_keyspace_summary.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec::pinned::Examples;

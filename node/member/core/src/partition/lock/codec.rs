@@ -91,10 +91,6 @@ pub(crate) fn read_holders(record: Bytes) -> Result<Vec<changes::Holder>> {
 }
 
 #[cfg(test)]
-#[path = "../../old/partition_lock_codec.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;

@@ -85,7 +85,3 @@ pub(super) fn encode_moment(moment: &Moment) -> Bytes {
 pub(super) fn decode_moment(bytes: Bytes) -> Result<Moment> {
     RECORD.decode(bytes)
 }
-
-#[cfg(test)]
-#[path = "../../old/partition_moment_codec.rs"]
-pub(crate) mod old;

@@ -34,7 +34,3 @@ pub(super) fn encode_progress(progress: &Progress) -> Bytes {
 pub(super) fn decode_progress(bytes: Bytes) -> Result<Progress> {
     RECORD.decode(bytes)
 }
-
-#[cfg(test)]
-#[path = "../../old/partition_restore_codec.rs"]
-pub(crate) mod old;

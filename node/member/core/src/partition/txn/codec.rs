@@ -155,7 +155,3 @@ pub fn write_dones(writer: &mut Writer, results: &[Done]) {
 pub fn read_dones(reader: &mut Reader) -> Result<Vec<Done>> {
     reader.list(Done::read)
 }
-
-#[cfg(test)]
-#[path = "../../old/partition_txn_codec.rs"]
-pub(crate) mod old;

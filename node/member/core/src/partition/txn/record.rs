@@ -82,10 +82,6 @@ impl FinishedRecord {
 }
 
 #[cfg(test)]
-#[path = "../../old/partition_txn_record.rs"]
-pub(crate) mod old;
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec::pinned::Examples;

@@ -36,7 +36,3 @@ encodings! {
         3 => Fence(name: Bytes),
     }
 }
-
-#[cfg(test)]
-#[path = "../../old/partition_usage_codec.rs"]
-pub(crate) mod old;
