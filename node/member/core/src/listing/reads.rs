@@ -50,7 +50,14 @@ impl Reads {
 
     /// Returns the time for which a leader must report the ended transactions.
     pub(super) fn window_us(&self, now: Instant) -> u64 {
-        micros(now.since(self.started)) + REPORTED_MARGIN_US
+        self.max_age_us(now) + REPORTED_MARGIN_US
+    }
+
+    /// Returns the longest time that a leader can have measured since the start. As with leader leases, this member's clock
+    /// may be 20 % slower than that of the leader.
+    fn max_age_us(&self, now: Instant) -> u64 {
+        let elapsed = now.since(self.started);
+        micros(elapsed + elapsed / 4) + 10
     }
 
     /// Records the log indexes of the sections in one reply, and its report. `is_first`: the page has no other result of these
@@ -70,9 +77,7 @@ impl Reads {
             }
         }
         let Some(TxnReport { within_us, ended, .. }) = report else { return };
-        // The times are measured by other clocks, which run at nearly the same speed.
-        let since_start = now.since(self.started);
-        let since_start_us = micros(since_start + since_start / 1000) + 10;
+        let since_start_us = self.max_age_us(now);
         let counts = |ended: &&EndedKey| ended.age_us <= since_start_us && !(ended.is_local && is_first);
         let smallest = match *within_us <= since_start_us {
             true => Some(Bytes::new()),
