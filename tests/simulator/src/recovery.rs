@@ -2,6 +2,8 @@
 //!
 //! A recovery loses acknowledged writes. Only the model of keyspaces can follow that, so these runs have no other workload
 //! until the last recovery has ended.
+//!
+//! They also have no restores. A copy that has missed a restore does not know its revision, so a recovery can continue below that.
 
 use std::sync::Arc;
 

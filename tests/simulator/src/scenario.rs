@@ -546,6 +546,8 @@ impl Scenario {
     fn tune_listings(&mut self, rng: &mut Rng) {
         self.tune_moments(rng);
         (self.moment_clients, self.clients, self.older_releases) = (0, 1, 0);
+        // Listings cause many rounds that change no record.
+        (self.check_every, self.faulty_us) = (256, 10 * SECOND);
         self.faults.push((6, Kind::ClockRate));
     }
 

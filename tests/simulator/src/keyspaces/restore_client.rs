@@ -213,8 +213,12 @@ impl RestoreClient {
         match *task {
             Task::Beginning { restore } => vec![Load::Begin { restore, mode: LoadMode::Replace, settings }],
             Task::Loading { id, step } => {
-                let parts = self.export.steps[step].chunks(ROWS_PER_REQUEST);
-                parts.map(|rows| Load::Rows { id, step: step as u64, rows: rows.to_vec() }).collect()
+                let of_step = |step: usize| {
+                    let parts = self.export.steps[step].chunks(ROWS_PER_REQUEST);
+                    parts.map(move |rows| Load::Rows { id, step: step as u64, rows: rows.to_vec() })
+                };
+                // A late copy of an earlier request must not undo the changes.
+                of_step(step).chain((0..step).flat_map(of_step).take(1)).collect()
             }
             Task::Finishing { id } => {
                 vec![Load::Finish { id, tally, version_base: self.export.highest_version.max(revision) + VERSION_GAP }]

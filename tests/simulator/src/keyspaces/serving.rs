@@ -8,6 +8,7 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{KEYSPACE_LEVEL, Read, Request, Response};
+use annulus_core::recovery::JUMP;
 
 use super::sessions::{FeedKey, Purpose, Session, Streams};
 use crate::calls::Caller;
@@ -96,6 +97,12 @@ impl Member {
             return;
         };
         let (key, own, now) = ((name.clone(), header.id), self.id(), self.clock_at(env.events.now()));
+        // A recovery can lose the deletion of a keyspace.
+        let Streams { feeds, sessions, .. } = self.streams();
+        if feeds.get(&key).is_some_and(|feed| feed.has_ended() && feed.header().revision + JUMP / 2 < header.revision) {
+            sessions.retain(|_, session| session.feed != key);
+            feeds.remove(&key);
+        }
         if !self.streams().feeds.contains_key(&key) {
             self.after(Duration::ZERO, NodeEvent::Stream(StreamEvent::Poll(key.clone())), env);
         }
