@@ -43,6 +43,8 @@ pub struct Coordinator {
     /// The partition where an older transaction blocked the last attempt. The next attempt prepares there first, so
     /// that it can wait without holding anything.
     blocked_at: Option<PartitionId>,
+    /// Whether a listing has paused that partition. It then rejects prepares at once, so the next attempt needs a backoff.
+    is_blocked_by_listing: bool,
     /// The partition that is being prepared before all others.
     first: Option<PartitionId>,
     in_flight: InFlight,
@@ -145,6 +147,7 @@ impl Coordinator {
             attempts: 0,
             clear: BTreeSet::new(),
             blocked_at: None,
+            is_blocked_by_listing: false,
             first: None,
             in_flight: InFlight::default(),
             stage: Stage::Pausing,
@@ -321,9 +324,11 @@ impl Coordinator {
                 self.prepare(from, &mut turn);
                 turn
             }
-            Reply::Txn(Outcome::Blocked { waits: false, .. }) => {
+            Reply::Txn(Outcome::Blocked { waits: false, by }) => {
                 self.clear.insert(from);
                 self.blocked_at = Some(from);
+                // A pause reports the attempt as its own blocker.
+                self.is_blocked_by_listing = by.id == self.id();
                 self.abort(Next::Again)
             }
             Reply::Txn(Outcome::Finished(Finished { decision, .. }))
@@ -477,7 +482,8 @@ impl Coordinator {
                 return end;
             }
             (Some(Decision::Abort), _) if matches!(next, Next::Again) => {
-                let mut next = if self.blocked_at.is_some() && !self.is_late { self.attempt() } else { self.pause() };
+                let can_wait = self.blocked_at.is_some() && !self.is_blocked_by_listing;
+                let mut next = if can_wait && !self.is_late { self.attempt() } else { self.pause() };
                 turn.asks.append(&mut next.asks);
                 return Turn { asks: turn.asks, ..next };
             }

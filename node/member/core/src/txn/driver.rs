@@ -218,7 +218,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::partition::txn::{Action, Command, Done, FinishStep, Name, Prepared};
+    use crate::partition::txn::{Action, Command, Done, FinishStep, Name, Pointer, Prepared};
     use crate::request::Operation;
     use crate::txn::coordinator::Failure;
     use crate::txn::transaction::Transaction;
@@ -300,6 +300,20 @@ mod tests {
         }
         assert!(run.driver.is_over());
         assert_eq!(run.closes.flush().len(), 2);
+    }
+
+    /// Without a delay, one pause causes thousands of attempts, and other partitions store an abort for each.
+    #[test]
+    fn an_attempt_that_a_listing_rejects_is_retried_after_a_delay() {
+        let (mut run, prepares) = Run::begin(coordinator());
+        let Operation::Txn(Command::Prepare(prepare)) = &prepares.requests[0].operation else {
+            panic!("not a prepare")
+        };
+        let by = Pointer { id: prepare.id.clone(), anchor: prepare.anchor };
+        let abort = run.reply(START, &prepares.requests[0], Outcome::Blocked { by, waits: false });
+        assert_eq!(decisions(&abort), [Decision::Abort]);
+        let retry = run.step(run.driver.wake_at().unwrap(), Input::Timer);
+        assert!(matches!(retry.requests[..], [GroupRequest { operation: Operation::Txn(Command::Prepare(_)), .. }]));
     }
 
     #[test]
