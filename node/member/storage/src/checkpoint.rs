@@ -88,12 +88,6 @@ impl Checkpointer {
         self.pacing_bypass.clone()
     }
 
-    /// Former name of [`Self::pacing_bypass`].
-    #[doc(hidden)]
-    pub fn haste(&self) -> PacingBypass {
-        self.pacing_bypass()
-    }
-
     /// Writes an overlay to redb durably. Replay then starts at `segment`, whose base describes the lane's groups at
     /// the time of the freeze.
     ///

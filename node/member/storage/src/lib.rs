@@ -65,8 +65,6 @@ pub use self::error::{Error, Result};
 pub use self::identity::{Identity, IdentityFile, Mark};
 pub use self::options::Options;
 pub use self::state::LaneState;
-#[doc(hidden)]
-pub use self::store_file::PacingBypass as Haste;
 pub use self::store_file::PacingBypass;
 pub use self::tree::pages_in_use;
 pub use self::volume::{LaneSpace, RESERVE, Volume, WeakVolume};
