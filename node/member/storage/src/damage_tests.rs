@@ -306,3 +306,25 @@ fn damage_to_the_last_record_of_a_wal_is_lost_state_once_it_is_proven() {
     assert_eq!((tail.offset, tail.offset + tail.bytes, tail.is_record), (end_of_base, lane.wal.segment_bytes(), true));
     assert_eq!(open(&disk.after_kill(), Some(lane.mark)).unwrap().wal.dropped_tail(), None);
 }
+
+#[test]
+fn a_newer_format_of_redb_is_damage_only_without_its_checksum() {
+    let (disk, mark, _) = volume();
+    let original = disk.read(FILE);
+    for slots in [&[64][..], &[192], &[64, 192]] {
+        let mut file = original.clone();
+        slots.iter().for_each(|&slot| file[slot] += 1);
+        disk.write(FILE, file.clone());
+        assert!(open(&disk, Some(mark)).unwrap_err().is_damage());
+
+        for &slot in slots {
+            let checksum = twox_hash::XxHash3_128::oneshot(&file[slot..slot + 112]);
+            file[slot + 112..slot + 128].copy_from_slice(&checksum.to_le_bytes());
+        }
+        disk.write(FILE, file.clone());
+        let error = open(&disk, Some(mark)).unwrap_err();
+        assert!(matches!(error, Error::NewerFormat { found: 4, known: 3, .. }) && !error.is_damage(), "{error}");
+        assert!(error.to_string().ends_with("a newer release is needed"));
+        assert!(disk.read(FILE) == file, "the file was changed");
+    }
+}

@@ -32,7 +32,7 @@ pub enum Error {
     #[error("lane {lane} lost acknowledged state: {reason}")]
     LostState { lane: u32, reason: String },
     /// The volume was written by a newer version.
-    #[error("`{file}` has format version {found}, and this version reads up to {known}; start a newer node on it")]
+    #[error("`{file}` has format version {found}, and this release reads up to {known}; a newer release is needed")]
     NewerFormat {
         file: String,
         found: u32,
@@ -64,7 +64,8 @@ impl Error {
             redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
                 Self::Corrupt { file, offset: 0, reason: source.to_string() }
             }
-            redb::Error::Io(source) => Self::io(operation, file, source),
+            // The file under redb passes its own errors through redb.
+            redb::Error::Io(source) => source.downcast().unwrap_or_else(|source| Self::io(operation, file, source)),
             redb::Error::Corrupted(reason) => Self::Corrupt { file, offset: 0, reason },
             source => Self::Store { operation, file, source: Box::new(source) },
         }

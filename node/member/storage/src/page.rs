@@ -14,7 +14,8 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 const REGION_PAGES: u32 = 1 << 20;
 /// The first bytes of the file.
 pub(super) const MAGIC: &[u8; 9] = b"redb\x1a\x0a\xa9\x0d\x0a";
-const FORMAT_VERSION: u8 = 3;
+/// The version of redb's file format that this module reads.
+pub(super) const FORMAT_VERSION: u8 = 3;
 const SLOT_BYTES: usize = 128;
 const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
@@ -52,16 +53,24 @@ impl Header {
     /// Verifies and reads a header. No checksum covers the sizes of pages and regions, so they must have redb's defaults.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let sizes = (u64::from(u32_at(bytes, 12)?), u32_at(bytes, 16)?, u32_at(bytes, 20)?);
-        let slot = bytes.get(64 + SLOT_BYTES * usize::from(bytes[9] & 1)..)?.get(..SLOT_BYTES)?;
-        let is_valid = bytes.starts_with(MAGIC)
-            && sizes == (PAGE_BYTES, 0, REGION_PAGES)
-            && slot[0] == FORMAT_VERSION
-            && u128_at(slot, 112)? == XxHash3_128::oneshot(&slot[..112]);
+        let slot = verified_slot(bytes, usize::from(bytes[9] & 1))?;
+        let is_valid = sizes == (PAGE_BYTES, 0, REGION_PAGES) && slot[0] == FORMAT_VERSION;
         let layout = Layout { is_catalog: true, ..Layout::default() };
         let root =
             |flag: usize, at: usize| Link::read(&slot[at..], &slot[at + 8..], layout).filter(|_| slot[flag] != 0);
         is_valid.then_some(Self { tables: root(1, 8), system: root(2, 40), transaction: u64_at(slot, 104)? })
     }
+}
+
+/// Returns the format version of a header that a newer redb has written. After an interrupted upgrade, only one slot has it.
+pub(super) fn newer_format(header: &[u8]) -> Option<u8> {
+    (0..2).filter_map(|number| Some(verified_slot(header, number)?[0])).find(|version| *version > FORMAT_VERSION)
+}
+
+/// Returns one of the two commit slots of a header, if it has its checksum.
+fn verified_slot(header: &[u8], number: usize) -> Option<&[u8]> {
+    let slot = header.get(64 + SLOT_BYTES * number..)?.get(..SLOT_BYTES)?;
+    (header.starts_with(MAGIC) && u128_at(slot, 112)? == XxHash3_128::oneshot(&slot[..112])).then_some(slot)
 }
 
 /// Returns the offset of a page. Its size is [`PAGE_BYTES`] times 2 to the power of `order`.

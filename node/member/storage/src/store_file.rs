@@ -19,10 +19,10 @@ use rustix::io::Errno;
 
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
-use super::error::is_full;
+use super::error::{Error, is_full};
 use super::free_pages::visit_free;
 use super::holes::Holes;
-use super::page::{Header, MAGIC, PAGE_BYTES, write_placeholder};
+use super::page::{FORMAT_VERSION, Header, MAGIC, PAGE_BYTES, newer_format, write_placeholder};
 use super::tree::{BadPage, Trees};
 use super::write_buffer::WriteBuffer;
 
@@ -208,6 +208,13 @@ impl StoreFile {
         let source = match if is_buffered { Ok(()) } else { self.file.read_at(offset, out) } {
             // redb compares the magic number first, and then reads the whole header.
             Ok(()) if offset == 0 && out == MAGIC => return Ok(()),
+            Ok(())
+                if offset == 0
+                    && let Some(found) = newer_format(out) =>
+            {
+                let (file, found, known) = (self.path.clone(), found.into(), FORMAT_VERSION.into());
+                return Err(io::Error::other(Error::NewerFormat { file, found, known }));
+            }
             Ok(()) if offset == 0 && self.checksums.verify_header(out) => return Ok(()),
             Ok(()) if offset > 0 && self.checksums.verify(offset, out, READING.with_borrow(Option::is_none)) => {
                 return Ok(());
