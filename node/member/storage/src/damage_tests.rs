@@ -9,9 +9,10 @@ use annulus_core::lane::GroupWrite;
 use annulus_core::map::level::SUPPORTED;
 use annulus_core::state::{State, TableId, View};
 use bytes::Bytes;
-use redb::{ReadableDatabase, TableHandle};
+use redb::{ReadableDatabase, StorageBackend, TableHandle};
 
 use super::memory_disk::MemoryDisk;
+use super::store_file::Backend;
 use super::*;
 
 const FILE: &str = "lane-0/state.redb";
@@ -327,4 +328,23 @@ fn a_newer_format_of_redb_is_damage_only_without_its_checksum() {
         assert!(error.to_string().ends_with("a newer release is needed"));
         assert!(disk.read(FILE) == file, "the file was changed");
     }
+}
+
+#[test]
+fn a_failed_sync_that_redb_has_ignored_fails_the_next_commit() {
+    let (disk, mark, _) = volume();
+    let mut lane = open(&disk, Some(mark)).unwrap();
+    let backend = Backend(Arc::clone(&lane.checkpointer.store));
+    let end = backend.len().unwrap();
+    // A write of this size includes a sync. redb does not see its error.
+    disk.settings().syncs_fail = true;
+    backend.write(end, &vec![1; 1 << 20]).unwrap_err();
+    disk.settings().syncs_fail = false;
+    backend.set_len(end).unwrap();
+
+    put(&mut lane, SECOND, &records(0..10, 7));
+    let error = checkpoint(&mut lane).unwrap_err();
+    assert!(format!("{error:?}").contains("an earlier sync failed") && !error.is_damage(), "{error:?}");
+    let lane = open(&disk.after_kill(), Some(mark)).unwrap();
+    assert!(!is_right_or_damaged(&lane, SECOND, &records(0..10, 9)));
 }

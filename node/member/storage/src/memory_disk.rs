@@ -254,6 +254,11 @@ impl DiskFile for MemoryFile {
         Ok(())
     }
 
+    fn relieve(&self) -> io::Result<()> {
+        let fails = lock(&self.settings).syncs_fail;
+        if fails { self.sync_data() } else { Ok(()) }
+    }
+
     fn release(&self, range: Range<u64>) -> io::Result<()> {
         let range = usize::try_from(range.start).expect("small")..usize::try_from(range.end).expect("small");
         let mut bytes = lock(&self.bytes);

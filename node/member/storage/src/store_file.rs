@@ -127,6 +127,22 @@ struct Changes {
     /// Bytes written since the file was opened.
     total_bytes: u64,
     holes: Holes,
+    /// The error of the first failed sync.
+    failed_sync: Option<String>,
+}
+
+impl Changes {
+    /// Runs a sync, unless one has failed.
+    ///
+    /// The kernel reports lost writes only once, and redb ignores the error of a write that a read has caused. Without
+    /// this, the next commit could succeed although some of its pages are not on the disk.
+    fn sync(&mut self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if let Some(error) = &self.failed_sync {
+            return Err(io::Error::other(format!("an earlier sync failed: {error}")));
+        }
+        self.step_bytes = 0;
+        sync().inspect_err(|error| self.failed_sync = Some(error.to_string()))
+    }
 }
 
 /// Limits of [`StoreFile::release_unused`].
@@ -283,8 +299,7 @@ impl StoreFile {
         }
         changes.step_bytes += data.len() as u64;
         if changes.step_bytes >= STEP_BYTES && !self.pacing_bypass.is_set() {
-            changes.step_bytes = 0;
-            self.file.relieve()?;
+            changes.sync(|| self.file.relieve())?;
         }
         Ok(())
     }
@@ -383,9 +398,8 @@ impl StorageBackend for Backend {
     fn sync_data(&self) -> io::Result<()> {
         let mut changes = self.0.changes();
         self.0.shrink_buffer(&mut changes, 0)?;
-        changes.step_bytes = 0;
         self.0.checksums.forget_reread();
-        self.0.file.sync_data()?;
+        changes.sync(|| self.0.file.sync_data())?;
         if !std::mem::take(&mut changes.has_grown) {
             changes.written = Vec::new();
         }
