@@ -96,6 +96,19 @@ fn crates_inherit_dependencies_and_lints() {
 }
 
 #[test]
+fn install_commands_use_the_tested_versions() {
+    let (command, mut found) = (["cargo", "install"].join(" "), Vec::new());
+    for file in files() {
+        for (index, line) in text(&file).unwrap_or_default().lines().enumerate() {
+            if line.contains(&command) && !line.contains("--locked") {
+                found.push(format!("{}:{}", file.display(), index + 1));
+            }
+        }
+    }
+    assert_none("install commands without `--locked`, which ignore Cargo.lock", found);
+}
+
+#[test]
 fn the_cores_clippy_bans_include_those_of_the_workspace() {
     let lines = |file: &str| -> BTreeSet<String> {
         let text = text(Path::new(file)).expect("clippy.toml is text");

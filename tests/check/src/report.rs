@@ -194,7 +194,7 @@ test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
     #[test]
     fn a_skipped_step_is_counted_and_fails_nothing() {
         let mut report = Report::default();
-        report.skip("deny", "cargo-deny", "cargo install cargo-deny");
+        report.skip("deny", "cargo-deny", "cargo install --locked cargo-deny");
         assert_eq!(report.skipped_steps, 1);
         assert!(report.finish(Duration::ZERO));
     }
