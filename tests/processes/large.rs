@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use annulus_harness::{Cgroup, Http, Store, print_note, until};
+use annulus_harness::{Cgroup, Http, Store, skip, until};
 use http::Method;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
@@ -36,7 +36,7 @@ async fn a_follower_catches_up_from_the_log_on_the_disk() {
     let cgroups = match (0..3).map(|_| Cgroup::with_memory(256 << 20)).collect() {
         Ok(cgroups) => cgroups,
         Err(error) => {
-            return print_note(format!("skipped: the log on the disk, because it needs control groups: {error}"));
+            return skip(format!("the log on the disk, because it needs control groups: {error}"));
         }
     };
     // At this rate, a snapshot of the partition would take longer than the test waits.

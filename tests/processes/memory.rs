@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use annulus_harness::{Cgroup, Etcd, Http, Store, alone, print_note, until};
+use annulus_harness::{Cgroup, Etcd, Http, Store, alone, print_note, skip, until};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
@@ -32,7 +32,7 @@ async fn members_stay_within_their_memory_limit_under_large_puts() {
     let cgroups = match (0..MEMBERS).map(|_| Cgroup::with_memory(MEMORY_BYTES)).collect() {
         Ok(cgroups) => cgroups,
         Err(error) => {
-            return print_note(format!("skipped: the memory limit, because it needs control groups: {error}"));
+            return skip(format!("the memory limit, because it needs control groups: {error}"));
         }
     };
     let mut store = Store::in_cgroups(cgroups, PARTITIONS, &[("ANNULUS_CACHE_BYTES", "4MiB")]).await;
@@ -52,7 +52,7 @@ async fn members_stay_within_their_memory_limit_under_large_puts() {
     for (name, slow) in [("one slow disk", 1..2), ("three slow disks", 0..MEMBERS)] {
         let limit = |rate| slow.clone().try_for_each(|index| store.cgroup(index).limit_writes(store.data(index), rate));
         if let Err(error) = limit(Some(SLOW_DISK_BYTES_PER_SECOND)) {
-            print_note(format!("skipped: the memory limit with {name}, because writes can't be limited: {error}"));
+            skip(format!("the memory limit with {name}, because writes can't be limited: {error}"));
             continue;
         }
         phase(name, &store, &load, async || sleep(RUNNING).await).await;
@@ -83,7 +83,7 @@ async fn a_range_of_a_keyspace_can_be_larger_than_the_memory_limit() {
     let _turn = alone().await;
     let cgroup = match Cgroup::with_memory(MEMORY_BYTES) {
         Ok(cgroup) => cgroup,
-        Err(error) => return print_note(format!("skipped: the large range, because it needs control groups: {error}")),
+        Err(error) => return skip(format!("the large range, because it needs control groups: {error}")),
     };
     let store = Store::in_cgroups(vec![cgroup], PARTITIONS, &[("ANNULUS_CACHE_BYTES", "4MiB")]).await;
     let (address, value, http) =
@@ -115,7 +115,7 @@ async fn a_follower_catches_up_with_small_entries_that_copy_more_than_its_memory
     let _turn = alone().await;
     let cgroups = match (0..MEMBERS).map(|_| Cgroup::with_memory(MEMORY_BYTES)).collect() {
         Ok(cgroups) => cgroups,
-        Err(error) => return print_note(format!("skipped: the backlog, because it needs control groups: {error}")),
+        Err(error) => return skip(format!("the backlog, because it needs control groups: {error}")),
     };
     let mut store = Store::in_cgroups(cgroups, PARTITIONS, &[("ANNULUS_CACHE_BYTES", "4MiB")]).await;
     let [writer, _, follower] = [0, 1, 2].map(|index| Etcd::at(&store.spec(index).client_address));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use annulus_compare::{Error, Load, Operation, Store};
-use annulus_harness::{Turn, annulus, print_note};
+use annulus_harness::{Turn, annulus, skip};
 
 const LOAD: Load =
     Load { clients: 4, keys: 32, value_bytes: 256, warm_up: Duration::ZERO, duration: Duration::from_secs(1) };
@@ -57,7 +57,7 @@ async fn each_compared_round_completes_a_backup_under_load() {
 async fn every_compared_operation_succeeds_on_etcd() {
     let _turn = Turn::shared().await;
     match Store::start_etcd().await {
-        Err(Error::FindEtcd) => print_note("skipped: the load on etcd, because etcd is not on the PATH"),
+        Err(Error::FindEtcd) => skip("the load on etcd, because etcd is not on the PATH"),
         started => check_every_operation(started.unwrap()).await,
     }
 }

@@ -34,6 +34,9 @@ func startStore(t *testing.T, flags ...string) (*liveStore, context.Context) {
 	t.Helper()
 	program := os.Getenv("ANNULUS_BIN")
 	if program == "" {
+		if os.Getenv("CI") == "true" {
+			t.Fatal("ANNULUS_BIN is not set, and tests must not be skipped with CI=true")
+		}
 		t.Skip("ANNULUS_BIN is not set")
 	}
 	port := freePorts(t)

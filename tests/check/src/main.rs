@@ -88,7 +88,7 @@ fn check_seeds() -> Result<(), String> {
 struct Run {
     root: PathBuf,
     logs: PathBuf,
-    /// `CI=true`: no tool may be missing, and simulations run more seeds.
+    /// `CI=true`: no tool may be missing, no test may be skipped, and simulations run more seeds.
     ci: bool,
     /// The fingerprints of the long suites when the run started, by step.
     fingerprints: BTreeMap<&'static str, String>,
@@ -109,7 +109,7 @@ impl Run {
             lock.lock().map_err(with_path)?;
         }
         let ci = env::var("CI").is_ok_and(|value| value == "true");
-        Ok(Self { root, logs, ci, fingerprints: BTreeMap::new(), report: Report::default(), _lock: lock })
+        Ok(Self { root, logs, ci, fingerprints: BTreeMap::new(), report: Report::new(ci), _lock: lock })
     }
 
     /// Runs the selected steps. Returns true if none failed.

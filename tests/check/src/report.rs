@@ -43,9 +43,17 @@ impl Counts {
     }
 }
 
+/// Whether a line reports skipped tests, in the words of our harness, Python's unittest or Node.js.
+fn reports_a_skip(line: &str) -> bool {
+    let count_of_node = line.strip_prefix("# skipped ").or_else(|| line.strip_prefix("ℹ skipped "));
+    line.contains("skipped: ") || line.starts_with("OK (skipped=") || count_of_node.is_some_and(|count| count != "0")
+}
+
 /// Prints job results and accumulates the totals.
 #[derive(Default)]
 pub(crate) struct Report {
+    /// Whether a job fails if it has skipped a test.
+    forbids_skips: bool,
     totals: Counts,
     skipped_steps: u64,
     failures: Vec<String>,
@@ -56,6 +64,10 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    pub(crate) fn new(forbids_skips: bool) -> Self {
+        Self { forbids_skips, ..Self::default() }
+    }
+
     /// Prints a line.
     pub(crate) fn print(&mut self, line: &str) {
         // Only `println!` is captured in tests. Their examples of failures must not appear in the output of `cargo test`.
@@ -78,14 +90,18 @@ impl Report {
         if ran_nothing {
             output.push_str("the command succeeded but ran no test\n");
         }
-        let passed = success && !ran_nothing;
+        let has_forbidden_skip = self.forbids_skips && output.lines().any(reports_a_skip);
+        if has_forbidden_skip {
+            output.push_str("tests must not be skipped with CI=true\n");
+        }
+        let passed = success && !ran_nothing && !has_forbidden_skip;
         let seconds = took.as_secs_f64();
         let tests = if counts.ran() > 0 { format!(", {} passed", counts.passed) } else { String::new() };
         if passed {
             self.print(&format!("ok      {seconds:7.1} s  {}{tests}", job.name));
             // A check without tests counts as one passed test.
             counts.passed = counts.passed.max(1);
-            output.lines().filter(|line| line.contains("skipped: ")).for_each(|line| self.print(line));
+            output.lines().filter(|line| reports_a_skip(line)).for_each(|line| self.print(line));
         } else {
             self.print(&format!("FAILED  {seconds:7.1} s  {}\n{output}run it again: {}", job.name, job.command));
             // The totals must show a failure even if no test failed.
@@ -189,6 +205,15 @@ test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
         assert_eq!(report.totals.passed, 1);
         assert!(!report.end(result(true, true, "test result: ok. 0 passed; 0 failed\n")));
         assert!(!report.finish(Duration::ZERO));
+    }
+
+    #[test]
+    fn a_skipped_test_fails_its_job_only_in_ci() {
+        for output in ["skipped: no cluster", "OK (skipped=2)", "# skipped 1", "ℹ skipped 10"] {
+            assert!(Report::new(false).end(result(true, false, output)));
+            assert!(!Report::new(true).end(result(true, false, output)));
+        }
+        assert!(Report::new(true).end(result(true, false, "ok 1 - a dead leader is skipped\n# skipped 0\nOK")));
     }
 
     #[test]

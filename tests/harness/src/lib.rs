@@ -57,7 +57,7 @@ pub use load::{Calls, Load, LoadConfig};
 pub use load_server::{LoadServerConfig, Phase, Progress, Verdict, serve, serve_with_credentials};
 pub use locks::Contest;
 pub use machine::Machine;
-pub use note::print_note;
+pub use note::{print_note, skip};
 pub use ports::free_ports;
 pub use shell::Shell;
 pub use sidecar::Sidecar;

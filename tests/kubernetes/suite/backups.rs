@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use annulus_harness::annulus;
+use annulus_harness::{annulus, skip};
 use annulus_test_s3::{ACCESS_KEY, BUCKET, SECRET_KEY};
 use serde_json::{Value, json};
 
@@ -11,7 +11,6 @@ use crate::caller::Caller;
 use crate::cluster::{Cluster, IMAGE, WAIT_LIMIT, condition, list, merge, number, small, text};
 use crate::identities::example;
 use crate::injection::pod;
-use crate::kubernetes::skip;
 use crate::nodes::{Fault, Nodes, PROGRAM};
 use crate::reports::plugin;
 use crate::scenario::Scenario;
@@ -63,7 +62,7 @@ async fn a_deleted_store_is_restored_with_five_members() {
 async fn archiving_continues_when_its_node_stays_dead() {
     let Some(scenario) = Scenario::begin("archiver").await else { return };
     let Some(mut nodes) = Nodes::of(&scenario.kubernetes.get("/api/v1/nodes").await.expect("nodes are listed")) else {
-        skip(&format!("can't inject faults: the nodes are not kind nodes, and {PROGRAM} is not set"));
+        skip(format!("can't inject faults: the nodes are not kind nodes, and {PROGRAM} is not set"));
         return scenario.end().await;
     };
     let (store, safe) = (scenario.cluster("demo"), scenario.kubernetes.safe_node());

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use annulus_harness::skip;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, WAIT_LIMIT, condition, list, text};
-use crate::kubernetes::{schedulable_nodes, skip};
+use crate::kubernetes::schedulable_nodes;
 use crate::load::Load;
 use crate::nodes::{Fault, Nodes, PROGRAM};
 use crate::reports::has_event;
@@ -26,7 +27,7 @@ async fn a_store_survives_node_faults() {
     let mut nodes = match nodes {
         Ok(nodes) => nodes,
         Err(why) => {
-            skip(&format!("can't inject faults into these nodes: {why}"));
+            skip(format!("can't inject faults into these nodes: {why}"));
             return scenario.end().await;
         }
     };

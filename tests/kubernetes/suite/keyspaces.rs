@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use annulus_harness::Etcd;
+use annulus_harness::{Etcd, skip};
 use serde_json::{Value, json};
 
 use crate::application::CONTAINER;
@@ -10,7 +10,6 @@ use crate::backups::{apply_example, start_s3, until_archiving};
 use crate::cluster::{Cluster, OTHER_IMAGE, WAIT_LIMIT, condition, merge, number, text};
 use crate::identities::example;
 use crate::injection::pod;
-use crate::kubernetes::skip;
 use crate::nodes::{Fault, Nodes, PROGRAM};
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
@@ -197,7 +196,7 @@ async fn archived_after(scenario: &Scenario, time: &str) -> String {
 async fn teams_keep_working_while_the_store_changes() {
     let Some(mut scenario) = Scenario::begin("keyspace-changes").await else { return };
     let Some(mut nodes) = Nodes::of(&scenario.kubernetes.get("/api/v1/nodes").await.expect("nodes are listed")) else {
-        skip(&format!("can't inject faults: the nodes are not kind nodes, and {PROGRAM} is not set"));
+        skip(format!("can't inject faults: the nodes are not kind nodes, and {PROGRAM} is not set"));
         return scenario.end().await;
     };
     let namespaces = [scenario.add_namespace("a").await, scenario.add_namespace("b").await];

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use annulus_harness::{Http, HttpResponse, print_note};
+use annulus_harness::{Http, HttpResponse, skip};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Portforwarder};
@@ -196,12 +196,6 @@ impl Kubernetes {
         args.extend(changes);
         self.helm(&args).await;
     }
-}
-
-/// Reports a skipped test. Panics if `CI=true`.
-pub(crate) fn skip(why: &str) {
-    print_note(format!("skipped: {why}"));
-    assert!(!is_set("CI", "true"), "tests must not be skipped with CI=true: {why}");
 }
 
 fn is_set(name: &str, value: &str) -> bool {

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
+use annulus_harness::skip;
 use serde_json::json;
 
 use crate::cluster::{WAIT_LIMIT, list, number};
 use crate::faults::empty_volumes;
-use crate::kubernetes::skip;
 use crate::nodes::Nodes;
 use crate::reports::{explains, plugin, shows};
 use crate::scenario::Scenario;

@@ -3,11 +3,11 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use annulus_harness::annulus;
+use annulus_harness::{annulus, skip};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, IMAGE, WAIT_LIMIT, condition, list, text};
-use crate::kubernetes::{SYSTEM, schedulable_nodes, skip};
+use crate::kubernetes::{SYSTEM, schedulable_nodes};
 use crate::nodes::{Fault, Nodes, local_volume};
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};

@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use annulus_harness::print_note;
+use annulus_harness::{print_note, skip};
 use serde_json::json;
 
 use crate::application::{Application, COUNT, SIDECAR, TTL};
 use crate::cluster::{Cluster, WAIT_LIMIT};
-use crate::kubernetes::{schedulable_nodes, skip};
+use crate::kubernetes::schedulable_nodes;
 use crate::nodes::{Fault, Nodes, PROGRAM};
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
@@ -77,7 +77,7 @@ async fn inject_node_faults(app: &Application<'_>) {
     let list = app.store.scenario.kubernetes.get("/api/v1/nodes").await.expect("nodes are listed");
     let count = schedulable_nodes(&list).len();
     let Some(mut nodes) = Nodes::of(&list).filter(|_| count >= 3) else {
-        return skip(&format!(
+        return skip(format!(
             "can't inject faults into {count} nodes: this needs three kind nodes, or three nodes and {PROGRAM}"
         ));
     };

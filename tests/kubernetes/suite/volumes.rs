@@ -2,10 +2,11 @@
 //!
 //! kind has no storage driver that resizes volumes. So the volume is a tmpfs, and the test does the work of that driver.
 
+use annulus_harness::skip;
 use serde_json::json;
 
 use crate::cluster::{Cluster, WAIT_LIMIT, condition, text};
-use crate::kubernetes::{schedulable_nodes, skip};
+use crate::kubernetes::schedulable_nodes;
 use crate::nodes::{Nodes, local_volume};
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use annulus_harness::skip;
 use serde_json::{Value, json};
 
 use crate::cluster::{WAIT_LIMIT, condition, list, text};
-use crate::kubernetes::{schedulable_nodes, skip};
+use crate::kubernetes::schedulable_nodes;
 use crate::reports::shows;
 use crate::scenario::Scenario;
 

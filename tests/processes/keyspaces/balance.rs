@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use annulus_core::id::PartitionId;
 use annulus_core::map::balance::BALANCE_LEVEL;
-use annulus_harness::{Etcd, Http, SmallDisk, Store, print_note, until};
+use annulus_harness::{Etcd, Http, SmallDisk, Store, skip, until};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ async fn holders(store: &Store, partition: PartitionId) -> Vec<usize> {
 #[tokio::test]
 async fn a_keyspace_leaves_a_full_disk_once() {
     if !can_mount() {
-        return print_note("skipped: the balance of disks, because it needs the permission to mount");
+        return skip("the balance of disks, because it needs the permission to mount");
     }
     let mut store = Store::with_partitions(4, 8).await;
     store.until_format_level(BALANCE_LEVEL).await;
