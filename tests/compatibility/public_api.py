@@ -1,9 +1,9 @@
-"""Fails if the public API of annulus-client breaks a program for the released version.
+"""Fails if the public API of annulus-client breaks a program for a released version.
 
-    python3 tests/compatibility/public_api.py                     # compares the working tree with released_api.txt
-    python3 tests/compatibility/public_api.py --record REVISION   # after a release: replaces released_api.txt
+    python3 tests/compatibility/public_api.py                     # compares the working tree with each file in released_api/
+    python3 tests/compatibility/public_api.py --record REVISION   # after a release: adds its file
 
-Every line of the released listing must still be true, with the features of its section. A new struct with only public
+Every line of a released listing must still be true, with the features of its section. A new struct with only public
 fields, and a new enum, must be `#[non_exhaustive]`.
 
 rustdoc's JSON does not show whether the future of an `async fn` is `Send`, or the versions of third-party crates.
@@ -22,7 +22,7 @@ from pathlib import Path
 from api_listing import HAS_EXACTLY, Crates, Listing
 
 WORKSPACE = Path(__file__).resolve().parents[2]
-RELEASED = Path(__file__).with_name("released_api.txt")
+RELEASED = Path(__file__).with_name("released_api")
 PACKAGE = "annulus-client"
 
 # The facts that hold with each set of features. The last entry has all features.
@@ -124,6 +124,15 @@ def parse_api(text: str) -> Api:
     return api
 
 
+def merge(releases: list[Api]) -> Api:
+    """Returns the facts that any of these releases has promised."""
+    merged: Api = {}
+    for release in releases:
+        for features, facts in release.items():
+            merged.setdefault(features, set()).update(facts)
+    return merged
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--record", metavar="REVISION", help="list the API of this released commit")
@@ -139,9 +148,9 @@ def main() -> int:
             clean = ["cargo", "clean", "--quiet", f"--target-dir={package.target}"]
             subprocess.run(clean + [f"--package={name}" for name in package.packages], cwd=WORKSPACE, check=True)
         title = f"# The public API of {PACKAGE} at {revision}, by features. Written by `public_api.py --record`.\n"
-        RELEASED.write_text(title + format_api(api))
+        (RELEASED / f"{revision}.txt").write_text(title + format_api(api))
         return 0
-    released = parse_api(RELEASED.read_text())
+    released = merge([parse_api(file.read_text()) for file in sorted(RELEASED.iterdir())])
     found = violations(released, package)
     if found:
         print("\n".join(found))

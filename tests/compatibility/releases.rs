@@ -1,7 +1,7 @@
 //! Updates a store from an older release, and back, under load.
 //!
-//! `ANNULUS_OLDER_BIN` is the path of the older release's `annulus` binary. `cargo xtest releases` builds the last
-//! release and sets it.
+//! `ANNULUS_LAST_BIN` is the `annulus` binary of the last release, and `ANNULUS_EARLIER_BIN` that of a release without
+//! keyspaces. `cargo xtest releases` builds both, and sets the variables.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,10 +53,22 @@ async fn settled_format(store: &Store) -> Vec<u8> {
     .await
 }
 
+fn released_binary(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run `cargo xtest releases`")).into()
+}
+
 #[tokio::test]
-async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
-    let older = std::env::var_os("ANNULUS_OLDER_BIN").map(PathBuf::from);
-    let older = older.expect("ANNULUS_OLDER_BIN is not set; `cargo xtest releases` builds the last release");
+async fn a_store_of_the_last_release_is_upgraded_and_reverted() {
+    upgrade_and_revert(released_binary("ANNULUS_LAST_BIN")).await;
+}
+
+#[tokio::test]
+async fn a_store_of_an_earlier_release_is_upgraded_and_reverted() {
+    upgrade_and_revert(released_binary("ANNULUS_EARLIER_BIN")).await;
+}
+
+/// An upgrade can be reverted until the format level rises.
+async fn upgrade_and_revert(older: PathBuf) {
     let mut store = Store::of_release(&older, 3).await;
     store.until_balanced(&[0, 1, 2]).await;
     let format = settled_format(&store).await;
@@ -85,6 +97,7 @@ async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
     let listing = http.get(&address, "/v1/kv?prefix=watched").await.expect("a response").json();
     assert_eq!(http.put(&address, "watched", "1").await.expect("a response").status, 201);
 
+    shell(&store).run("access token create alice", 0);
     if older_level < KEYSPACE_LEVEL {
         assert_keyspaces_wait(&store).await;
     }
@@ -121,7 +134,6 @@ async fn assert_keyspaces_wait(store: &Store) {
     let error = Etcd::at(&shell.endpoint).put("a", "1").await.expect_err("the upgrade is not finished");
     assert!(error.contains(expected), "{error}");
     shell.check("keyspaces create shop", 1, expected);
-    shell.run("access token create alice", 0);
     let policy = store.admin_request(1, Method::GET, "/admin/v1/policy?keyspace_rules=true", None, String::new());
     let mut policy = policy.await.json();
     assert!(policy["keyspace_rules"].is_null(), "an older member would reject {policy}");
@@ -181,7 +193,7 @@ async fn assert_rejected(store: &mut Store, load: &Load, older: &Path) {
 
 #[tokio::test]
 async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
-    let older = PathBuf::from(std::env::var_os("ANNULUS_OLDER_BIN").expect("ANNULUS_OLDER_BIN is not set"));
+    let older = released_binary("ANNULUS_EARLIER_BIN");
     let (current, folder) = (PathBuf::from(annulus().get_program()), tempfile::tempdir().unwrap());
     let store = Store::of_release(&current, 3).await;
     let address = store.addresses(&[0]).remove(0);

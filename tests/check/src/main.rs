@@ -257,7 +257,10 @@ impl Run {
         let binary = |folder| self.logs.with_file_name(folder).join("annulus").to_string_lossy().into_owned();
         match step.kind {
             Kind::Client => job.environment.push(("ANNULUS_BIN".to_owned(), binary("debug"))),
-            Kind::Upgrade => job.environment.push(("ANNULUS_OLDER_BIN".to_owned(), binary("released"))),
+            Kind::Upgrade => job.environment.extend([
+                ("ANNULUS_LAST_BIN".to_owned(), binary("released/last")),
+                ("ANNULUS_EARLIER_BIN".to_owned(), binary("released/earlier")),
+            ]),
             Kind::Check | Kind::Tests | Kind::Program => {}
         }
         if matches!(step.kind, Kind::Program | Kind::Upgrade) {

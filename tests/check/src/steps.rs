@@ -50,7 +50,7 @@ pub(crate) enum Kind {
     Tests,
     /// A test program. It runs without Cargo, so that it does not wait for a build in another lane.
     Program,
-    /// A test program that also needs the binary of the last release.
+    /// A test program that also needs the released binaries.
     Upgrade,
     /// The tests of a client library in another language. They use the `annulus` binary from the test build.
     Client,
@@ -119,7 +119,7 @@ const JAVASCRIPT: &str = "node/clients/javascript";
 const GO: &str = "node/clients/go";
 const KSTATUS: &str = "tests/kstatus";
 
-/// Builds the last release as `released/annulus` in the target folder.
+/// Builds the releases in `released/` in the target folder.
 pub(crate) const BUILD_RELEASED: &str = "tests/compatibility/released binary";
 
 /// Every check, in the order in which they start.
@@ -397,7 +397,6 @@ pub(crate) const STEPS: &[Step] = &[
 /// Checks that no step runs, with the commands that run them.
 pub(crate) const SEPARATE_CHECKS: &[(&str, &str)] = &[
     ("the store on a Kubernetes cluster", ".ci/kubernetes"),
-    ("a Kubernetes store updated from an older release", "ANNULUS_OLDER_TAG=TAG .ci/kubernetes releases"),
     ("the long campaign of faults", "tests/campaign"),
     ("backups to MinIO and SeaweedFS", "tests/buckets ANNULUS"),
     ("real programs on the etcd API", "tests/etcd/run ANNULUS"),

@@ -174,16 +174,21 @@ impl Kubernetes {
 
     /// Installs or upgrades both charts. `changes` are extra Helm arguments for the operator's chart.
     pub(crate) async fn install(&self, changes: &[&str]) {
-        let chart = |name: &str| {
-            let folder = root().join("charts").join(name);
-            assert!(folder.is_dir(), "{} does not exist", folder.display());
-            folder.to_str().expect("the repository's path is text").to_owned()
-        };
-        let crds = chart("annulus-crds");
+        self.install_from(&root().join("charts"), changes).await;
+    }
+
+    /// The same with the charts in another folder.
+    pub(crate) async fn install_from(&self, charts: &Path, changes: &[&str]) {
+        let crds = chart(charts, "annulus-crds");
         self.helm(&["upgrade", "--install", "annulus-crds", &crds, "--create-namespace", "--wait"]).await;
         let policy = "pod-security.kubernetes.io/enforce=restricted";
         self.kubectl(&["label", "namespace", SYSTEM, policy, "--overwrite"], "").await;
-        let operator = chart("annulus-operator");
+        self.install_operator(charts, changes).await;
+    }
+
+    /// Installs or upgrades only the operator's chart.
+    pub(crate) async fn install_operator(&self, charts: &Path, changes: &[&str]) {
+        let operator = chart(charts, "annulus-operator");
         let placement = self.on_safe_node();
         let (selector, tolerations) = (
             format!("nodeSelector={}", placement["nodeSelector"]),
@@ -196,6 +201,12 @@ impl Kubernetes {
         args.extend(changes);
         self.helm(&args).await;
     }
+}
+
+fn chart(charts: &Path, name: &str) -> String {
+    let folder = charts.join(name);
+    assert!(folder.is_dir(), "{} does not exist", folder.display());
+    folder.to_str().expect("the repository's path is text").to_owned()
 }
 
 fn is_set(name: &str, value: &str) -> bool {

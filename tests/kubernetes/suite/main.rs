@@ -29,7 +29,7 @@
 //! - [`metrics`]: the operator and a sidecar serve their metrics over https.
 //! - [`crowd`]: resource use of one operator with many clusters.
 //! - [`operators`]: members keep running while the operator is upgraded, killed and uninstalled.
-//! - [`releases`]: a store and its operator are updated from an older release, if `ANNULUS_OLDER_TAG` is set.
+//! - [`releases`]: a store and its operator are updated from the last release.
 //!
 //! # Running the tests
 //!

@@ -1,11 +1,12 @@
-//! Updates a store and the operator from an older release, under load.
+//! Updates the charts, the operator and a store from the last release, under load.
 //!
-//! `ANNULUS_OLDER_TAG` is the tag of the older release's images, `annulus/node` and `annulus/operator`. Without it, this test reports a skip.
+//! `.ci/kubernetes` loads that release's images with the tag `released`, and sets `ANNULUS_RELEASED_CHARTS` to the folder of its charts.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
-use annulus_harness::print_note;
+use annulus_harness::skip;
 use serde_json::json;
 
 use crate::cluster::{Cluster, IMAGE, WAIT_LIMIT, number};
@@ -16,30 +17,36 @@ use crate::wait::{ensure, until};
 
 /// Time limit for a membership change.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
+const RELEASED_OPERATOR: &[&str] = &["--set", "image.tag=released"];
 
 #[tokio::test]
 async fn a_store_and_its_operator_are_upgraded_under_load() {
-    let Ok(older) = std::env::var("ANNULUS_OLDER_TAG") else {
-        return print_note("skipped: the upgrade from an older release, because ANNULUS_OLDER_TAG is not set");
+    let Some(charts) = std::env::var_os("ANNULUS_RELEASED_CHARTS").map(PathBuf::from) else {
+        return skip("the upgrade needs the images and charts of the last release; run `.ci/kubernetes releases`");
     };
     let Some(scenario) = Scenario::begin("releases").await else { return };
-    let older_operator = format!("image.tag={older}");
-    scenario.kubernetes.install(&["--set", &older_operator]).await;
+    scenario.kubernetes.install_from(&charts, RELEASED_OPERATOR).await;
     let demo = scenario.cluster("demo");
-    demo.create(3, &json!({"image": format!("annulus/node:{older}")})).await;
+    demo.create(3, &json!({"image": "annulus/node:released"})).await;
     demo.until_settled(3, WAIT_LIMIT).await;
+    demo.until_secured().await;
     let load = Load::begin(&demo, 1000).await;
 
     // Upgrade the operator first, as documented. It must be able to scale a store of the older release.
+    let before = demo.pods().await.expect("the pods are listed");
     scenario.kubernetes.install(&[]).await;
     scale(&demo, &load, 4, "a newer operator added a member").await;
+    let after = demo.pods().await.expect("the pods are listed");
+    for pod in before {
+        let is_unchanged = after.iter().any(|now| now.uid == pod.uid && now.restarts == pod.restarts);
+        assert!(is_unchanged, "the upgrade of the operator has restarted {}", pod.name);
+    }
 
     let status = plugin(&demo, &["status"]).await;
     assert!(status.contains("4 of 4 members are ready") && !status.contains("not checked"), "{status}");
 
-    // An older operator has no certificate, so it can return only before the last step of mutual TLS.
     let began = Instant::now();
-    demo.change(&json!({"image": IMAGE, "tls": {"members": "Accept"}})).await;
+    demo.change(&json!({"image": IMAGE})).await;
     until("all pods run this release", MOVE_TIMEOUT, async || {
         let pods = demo.pods().await?;
         ensure(pods.len() == 4 && pods.iter().all(|pod| pod.image == IMAGE), || format!("{pods:#?}"))
@@ -53,15 +60,13 @@ async fn a_store_and_its_operator_are_upgraded_under_load() {
     scenario.log_elapsed("all members were updated", began);
     load.assert_undisturbed("all members were updated").await;
 
-    // An operator that was reverted can change the members of the updated store. It does not know `spec.tls`.
-    scenario.kubernetes.stop_operator().await;
-    demo.change(&json!({"tls": null})).await;
-    scenario.kubernetes.install(&["--set", &older_operator]).await;
+    // An operator that was reverted can change the members of the updated store.
+    scenario.kubernetes.install_operator(&charts, RELEASED_OPERATOR).await;
     scale(&demo, &load, 3, "an older operator removed a member").await;
     scenario.kubernetes.install(&[]).await;
     demo.until_settled(3, MOVE_TIMEOUT).await;
     assert_eq!(demo.until_secured().await["status"]["security"]["tlsMembers"], "Required");
-    load.assert_no_failures("the members switched to mutual TLS").await;
+    load.assert_no_failures("the operator was upgraded again").await;
     load.end().await;
     scenario.end().await;
 }
