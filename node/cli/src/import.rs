@@ -122,7 +122,7 @@ impl Import {
         let (mut number, mut is_read) = (0, false);
         loop {
             tokio::select! {
-                Some(result) = self.writing.next(), if !self.writing.is_empty() => self.add(result)?,
+                Some((number, result)) = self.writing.next(), if !self.writing.is_empty() => self.add(number, result)?,
                 line = lines.recv(), if !is_read && self.writing.len() < CONCURRENCY => match line {
                     Some(Ok(text)) => {
                         number += 1;
@@ -176,13 +176,13 @@ impl Import {
     }
 
     async fn finish(&mut self) -> Result<(), Stopped> {
-        while let Some(result) = self.writing.next().await {
-            self.add(result)?;
+        while let Some((number, result)) = self.writing.next().await {
+            self.add(number, result)?;
         }
         Ok(())
     }
 
-    fn add(&mut self, (number, result): (u64, Result<bool, Failure>)) -> Result<(), Stopped> {
+    fn add(&mut self, number: u64, result: Result<bool, Failure>) -> Result<(), Stopped> {
         self.next = number;
         match result {
             Ok(true) => self.written += 1,

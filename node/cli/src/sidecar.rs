@@ -134,7 +134,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let etcd = arguments.keyspace.map(|keyspace| {
         memory /= 2;
         sidecar_etcd::bind(
-            (keyspace, arguments.etcd_listen),
+            keyspace,
+            arguments.etcd_listen,
             &arguments.endpoint,
             &arguments.credentials,
             memory.max(MIN_MEMORY),

@@ -11,7 +11,8 @@ use annulus_types::keyspace::Name;
 
 /// Binds the port. It connects as the sidecar's client does.
 pub(crate) fn bind(
-    (keyspace, listen): (Name, SocketAddr),
+    keyspace: Name,
+    listen: SocketAddr,
     endpoints: &[String],
     credentials: &Credentials,
     memory: usize,

@@ -67,7 +67,7 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
         Format::Json => {
-            write_json(&mut out, &ring, &health, &security, &findings, (restore.as_ref(), keyspaces.as_ref()))?
+            write_json(&mut out, &ring, &health, &security, &findings, restore.as_ref(), keyspaces.as_ref())?
         }
         Format::Text => write_text(&mut out, &ring, &health, &security, &findings, keyspaces.as_ref())?,
     }
@@ -283,7 +283,8 @@ fn write_json(
     health: &[Health],
     security: &Reports,
     findings: &Findings,
-    (restore, keyspaces): (Option<&Restore>, Option<&List>),
+    restore: Option<&Restore>,
+    keyspaces: Option<&List>,
 ) -> io::Result<()> {
     let full_keyspaces = keyspaces.map(|list| keyspaces::nearly_full(list).collect::<Vec<_>>());
     let restore = restore.map(|restore| {
@@ -341,7 +342,7 @@ mod tests {
             let health = [Health { alive: true, ready: true, disk }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
             write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), (None, None)).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None, None).unwrap();
             let text = String::from_utf8(text).unwrap();
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
@@ -406,7 +407,7 @@ mod tests {
             let health = [Health { alive: true, ready: true, disk: None }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
             write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), (None, None)).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None, None).unwrap();
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));

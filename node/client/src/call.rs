@@ -171,7 +171,7 @@ impl Call<'_> {
             retry.leader = self.leader(&table);
             let until = self.attempt_deadline(retry.deadline);
             let age = retry.first_unknown.as_ref().map(|_| retry.began.elapsed());
-            let sent = self.attempt((transport, directory), &table, &address, until, age).await;
+            let sent = self.attempt(transport, directory, &table, &address, until, age).await;
             if sent.is_ok() {
                 // The attempt can overrun its deadline only while a body makes progress.
                 retry.extend(Instant::now().saturating_duration_since(until));
@@ -262,7 +262,8 @@ impl Call<'_> {
 
     async fn attempt(
         &self,
-        (transport, directory): (&Transport, &Directory),
+        transport: &Transport,
+        directory: &Directory,
         table: &Table,
         to: &Authority,
         deadline: Instant,
@@ -276,7 +277,7 @@ impl Call<'_> {
             add_age(message.to_mut(), age);
         }
         let frozen = directory.frozen(table, to, self.max_attempts > 1);
-        transport.send_with(to, &message, Some(&table.cluster), (deadline, frozen), &self.response_memory).await
+        transport.send_with(to, &message, Some(&table.cluster), deadline, frozen, &self.response_memory).await
     }
 
     /// Refreshes the ring after a member failed to respond, so that the next attempt can use another member.

@@ -26,7 +26,7 @@ pub enum Error {
         reason: String,
     },
     /// The endpoints do not all belong to one store.
-    #[error("{}", two_clusters_text(.first, .second))]
+    #[error("{}", two_clusters_text(&.first.0, .first.1, &.second.0, .second.1))]
     TwoClusters {
         /// An endpoint and its cluster.
         first: Box<(String, ClusterId)>,
@@ -177,7 +177,7 @@ fn current_text(current: Option<Version>) -> String {
     current.map_or_else(|| "there is no such key".to_owned(), |version| format!("the key has version {version}"))
 }
 
-fn two_clusters_text((first, first_id): &(String, ClusterId), (second, second_id): &(String, ClusterId)) -> String {
+fn two_clusters_text(first: &str, first_id: ClusterId, second: &str, second_id: ClusterId) -> String {
     if first == second {
         return format!(
             "the store at {first} was replaced: it was cluster {first_id}, and is now cluster {second_id}; restart the client"

@@ -120,7 +120,7 @@ impl Transport {
     /// extended during a slow upload. The response body has no time limit while it makes progress.
     pub(crate) async fn send(&self, to: &Authority, message: &Message, deadline: Instant) -> Result<Reply, Failure> {
         let memory = ResponseMemory::uncounted(MAX_RESPONSE_BYTES);
-        self.send_with(to, message, None, (deadline, std::future::pending()), &memory).await
+        self.send_with(to, message, None, deadline, std::future::pending(), &memory).await
     }
 
     /// Like [`Transport::send`], with a cluster id and a memory limit. A response over the limit is returned without
@@ -130,7 +130,8 @@ impl Transport {
         to: &Authority,
         message: &Message,
         cluster: Option<&HeaderValue>,
-        (deadline, frozen): (Instant, impl Future<Output = ()>),
+        deadline: Instant,
+        frozen: impl Future<Output = ()>,
         response_memory: &ResponseMemory,
     ) -> Result<Reply, Failure> {
         let body = Upload::new(message.body.clone());

@@ -80,17 +80,17 @@ impl Store {
 
     /// Starts a store with one member per entry of `zones`, and waits until it is ready.
     pub async fn with(zones: &[&str], environment: &[(&'static str, &'static str)]) -> Self {
-        Self::bootstrapped(zones, environment, None, (PARTITIONS, Vec::new())).await
+        Self::bootstrapped(zones, environment, None, PARTITIONS, Vec::new()).await
     }
 
     /// Starts a store without zones that has this number of partitions.
     pub async fn with_partitions(members: usize, partitions: u32) -> Self {
-        Self::bootstrapped(&vec![""; members], &[], None, (partitions, Vec::new())).await
+        Self::bootstrapped(&vec![""; members], &[], None, partitions, Vec::new()).await
     }
 
     /// Starts a store whose members run the binary of an older release.
     pub async fn of_release(program: &Path, members: usize) -> Self {
-        Self::bootstrapped(&vec![""; members], &[], Some(program), (PARTITIONS, Vec::new())).await
+        Self::bootstrapped(&vec![""; members], &[], Some(program), PARTITIONS, Vec::new()).await
     }
 
     /// Starts a store with one member in each control group.
@@ -99,7 +99,7 @@ impl Store {
         partitions: u32,
         environment: &[(&'static str, &'static str)],
     ) -> Self {
-        Self::bootstrapped(&vec![""; cgroups.len()], environment, None, (partitions, cgroups)).await
+        Self::bootstrapped(&vec![""; cgroups.len()], environment, None, partitions, cgroups).await
     }
 
     /// Returns the control group of a node.
@@ -111,7 +111,8 @@ impl Store {
         zones: &[&str],
         environment: &[(&'static str, &'static str)],
         program: Option<&Path>,
-        (partitions, cgroups): (u32, Vec<Cgroup>),
+        partitions: u32,
+        cgroups: Vec<Cgroup>,
     ) -> Self {
         let turn = Turn::shared().await;
         let folder = TempDir::with_prefix("annulus-").expect("create a temporary directory");

@@ -62,7 +62,7 @@ impl Application {
     pub(crate) async fn call(&self, path: &str, body: Bytes) -> String {
         let calling = async {
             let link = self.channel.link().await?;
-            let piece = self.start(&link, (&format!("/v3/{path}"), Format::Json), body).await?.next().await?;
+            let piece = self.start(&link, &format!("/v3/{path}"), Format::Json, body).await?.next().await?;
             Ok::<_, Failure>(String::from_utf8_lossy(&piece.ok_or(Status::UNEXPECTED_OUTPUT)?.bytes).into_owned())
         };
         calling.await.unwrap_or_else(|failure| failure.to_string())
@@ -119,7 +119,7 @@ impl Application {
             WatchCreateRequest { range_end: "\0".into(), start_revision: *next, ..WatchCreateRequest::default() };
         let request = Format::Grpc.single(&WatchRequest { create_request: Some(create), ..WatchRequest::default() });
         let mut responses =
-            self.start(&self.channel.link().await?, (Method::Watch.grpc_path(), Format::Grpc), request).await?;
+            self.start(&self.channel.link().await?, Method::Watch.grpc_path(), Format::Grpc, request).await?;
         loop {
             let response: WatchResponse = responses.message().await?.ok_or(Status::STOPPED)?;
             let seen = &mut *self.seen.borrow_mut();
@@ -137,8 +137,8 @@ impl Application {
     async fn ask<M: prost::Message + Default>(&self, method: Method, request: &dyn Message) -> Option<M> {
         let link = self.channel.link().await;
         let asking = async {
-            let head = (method.grpc_path(), Format::Grpc);
-            self.start(link.as_ref().map_err(Clone::clone)?, head, Format::Grpc.single(request)).await?.message().await
+            let link = link.as_ref().map_err(Clone::clone)?;
+            self.start(link, method.grpc_path(), Format::Grpc, Format::Grpc.single(request)).await?.message().await
         };
         match timeout(TIMEOUT, asking).await.unwrap_or(Err(Status::TIMED_OUT.into())) {
             Ok(response) => response,
@@ -150,8 +150,8 @@ impl Application {
         }
     }
 
-    async fn start(&self, link: &Link, (path, format): (&str, Format), body: Bytes) -> Result<Responses, Failure> {
+    async fn start(&self, link: &Link, path: &str, format: Format, body: Bytes) -> Result<Responses, Failure> {
         let response = link.send(&Call { path: path.to_owned(), format, headers: Default::default() }, body).await?;
-        Responses::of(link, response, format, (&self.memory, usize::MAX)).await
+        Responses::of(link, response, format, &self.memory, usize::MAX).await
     }
 }

@@ -242,7 +242,7 @@ async fn count_to_twenty(scenario: &Scenario, name: &str) {
 
 async fn counter(store: &Cluster<'_>) -> i64 {
     store.until_secured().await;
-    let caller = Caller::account(store, (&store.scenario.namespace, "default")).await;
+    let caller = Caller::account(store, &store.scenario.namespace, "default").await;
     number(&caller.until(200, &format!("GET /v1/kv/{COUNT}")).await.json(), "/n")
 }
 

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 use crate::cluster::{ADMIN_PORT, CLIENT_PORT, Cluster, WAIT_LIMIT, text};
-use crate::kubernetes::Kubernetes;
+use crate::kubernetes::{Kubernetes, PodPort};
 use crate::wait::{ensure, until};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,7 +34,8 @@ pub(crate) struct Caller<'a> {
 /// A token of a ServiceAccount, given with its namespace.
 pub(crate) async fn token(
     kubernetes: &Kubernetes,
-    (namespace, account): (&str, &str),
+    namespace: &str,
+    account: &str,
     audience: &str,
     lifetime: &str,
 ) -> String {
@@ -67,14 +68,14 @@ impl<'a> Caller<'a> {
     }
 
     /// Has the identity of a ServiceAccount, given with its namespace.
-    pub(crate) async fn account(store: &Cluster<'a>, account: (&str, &str)) -> Self {
-        let token = token(&store.scenario.kubernetes, account, &store.audience(), "1h").await;
+    pub(crate) async fn account(store: &Cluster<'a>, namespace: &str, account: &str) -> Self {
+        let token = token(&store.scenario.kubernetes, namespace, account, &store.audience(), "1h").await;
         Self::anonymous(store).await.with_token(&token)
     }
 
     pub(crate) async fn admin(store: &Cluster<'a>) -> Self {
         store.until_secured().await;
-        Self::account(store, (&store.scenario.namespace, &format!("{}-admin", store.name))).await
+        Self::account(store, &store.scenario.namespace, &format!("{}-admin", store.name)).await
     }
 
     pub(crate) fn with_token(&self, token: &str) -> Self {
@@ -117,7 +118,8 @@ impl<'a> Caller<'a> {
         let request = self.headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
         let request = request.body(body.to_owned()).expect("a valid request");
         let sending = async {
-            let mut tunnel = self.kubernetes.forward((&self.namespace, &self.pod, port)).await?;
+            let mut tunnel =
+                self.kubernetes.forward(PodPort { namespace: &self.namespace, pod: &self.pod, port }).await?;
             let stream = tunnel.take_stream(port).expect("this port is forwarded");
             let response = match &self.tls {
                 Some(tls) => exchange(tls.connect(&self.host, stream).await?, request).await,

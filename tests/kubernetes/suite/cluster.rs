@@ -8,6 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::command::CommandError;
+use crate::kubernetes::PodPort;
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
@@ -191,7 +192,7 @@ impl Cluster<'_> {
     }
 
     /// Applies a StorageAccess for this cluster.
-    pub(crate) async fn grant(&self, (namespace, name): (&str, &str), subject: Value, allow: Value) {
+    pub(crate) async fn grant(&self, namespace: &str, name: &str, subject: Value, allow: Value) {
         let access = json!({
             "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageAccess", "metadata": {"name": name},
             "spec": {"cluster": self.reference(), "subjects": [subject], "allow": allow},
@@ -200,7 +201,7 @@ impl Cluster<'_> {
     }
 
     /// Waits until the newest spec of a StorageAccess has this phase.
-    pub(crate) async fn until_access(&self, (namespace, name): (&str, &str), phase: &str) {
+    pub(crate) async fn until_access(&self, namespace: &str, name: &str, phase: &str) {
         let path = format!("/apis/annulus.dev/v1alpha1/namespaces/{namespace}/storageaccesses/{name}");
         until(&format!("{namespace}/{name} is {phase}"), WAIT_LIMIT, async || {
             let access = self.scenario.kubernetes.get(&path).await?;
@@ -281,7 +282,7 @@ impl Cluster<'_> {
         path: &str,
         body: &str,
     ) -> Result<HttpResponse, String> {
-        let at = (self.scenario.namespace.as_str(), pod, CLIENT_PORT);
+        let at = PodPort { namespace: &self.scenario.namespace, pod, port: CLIENT_PORT };
         self.scenario.kubernetes.request(method, at, path, &[], body).await
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, WAIT_LIMIT, merge, number, small, text};
-use crate::kubernetes::SYSTEM;
+use crate::kubernetes::{PodPort, SYSTEM};
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
@@ -76,7 +76,10 @@ struct Sample {
 async fn sample(scenario: &Scenario) -> Result<Sample, String> {
     let lease = scenario.kubernetes.get(LEASE).await?;
     let operator = text(&lease, "/spec/holderIdentity").to_owned();
-    let response = scenario.kubernetes.request(Method::GET, (SYSTEM, &operator, PORT), "/metrics", &[], "").await?;
+    let response = scenario
+        .kubernetes
+        .request(Method::GET, PodPort { namespace: SYSTEM, pod: &operator, port: PORT }, "/metrics", &[], "")
+        .await?;
     ensure(response.status == 200, || response.text())?;
     let metrics = response.text();
     let lines = metrics.lines().filter(|line| !line.starts_with('#'));

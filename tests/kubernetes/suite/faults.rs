@@ -37,11 +37,11 @@ async fn a_store_survives_node_faults() {
     let load = Load::begin(&store, KEYS).await;
 
     let what = "a node lost its power and came back";
-    survive_fault(&store, &load, &mut nodes, what, (Fault::Kill, Fault::Start)).await;
+    survive_fault(&store, &load, &mut nodes, what, Fault::Kill).await;
     let what = "a node froze for longer than a lease";
-    survive_fault(&store, &load, &mut nodes, what, (Fault::Freeze, Fault::Thaw)).await;
+    survive_fault(&store, &load, &mut nodes, what, Fault::Freeze).await;
     let what = "a node could not be reached";
-    survive_fault(&store, &load, &mut nodes, what, (Fault::Cut, Fault::Heal)).await;
+    survive_fault(&store, &load, &mut nodes, what, Fault::Cut).await;
     lose_a_disk(&store, &load, &nodes).await;
     lose_a_node(&store, &load, &mut nodes).await;
     load.end().await;
@@ -61,13 +61,7 @@ fn member<'a>(resource: &'a Value, name: &str) -> &'a Value {
 }
 
 /// Injects a fault and then undoes it. The store must keep serving, and no member may be replaced.
-async fn survive_fault(
-    store: &Cluster<'_>,
-    load: &Load<'_>,
-    nodes: &mut Nodes,
-    what: &str,
-    (fault, remedy): (Fault, Fault),
-) {
+async fn survive_fault(store: &Cluster<'_>, load: &Load<'_>, nodes: &mut Nodes, what: &str, fault: Fault) {
     let began = Instant::now();
     let names = store.names().await;
     let (name, node) = victim(store).await;
@@ -76,7 +70,7 @@ async fn survive_fault(
     let is_unreachable = |resource: &Value| text(member(resource, &name), "/state") == "Unreachable";
     store.until(&format!("{name} is unreachable"), WAIT_LIMIT, is_unreachable).await;
     load.until_progress(100).await;
-    nodes.act(remedy, &node).await;
+    nodes.act(fault.opposite(), &node).await;
     store.until_settled(3, NODE_TIMEOUT).await;
     assert_eq!(store.names().await, names, "no member may be replaced");
     store.scenario.log_elapsed(what, began);

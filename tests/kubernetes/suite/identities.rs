@@ -79,16 +79,16 @@ async fn reject_an_unknown_pod(store: &Cluster<'_>) {
 
 async fn reject_invalid_tokens(store: &Cluster<'_>) {
     let (kubernetes, namespace) = (&store.scenario.kubernetes, store.scenario.namespace.as_str());
-    let (account, anonymous) = ((namespace, "default"), Caller::anonymous(store).await);
-    let valid = token(kubernetes, account, &store.audience(), "1h").await;
+    let (account, anonymous) = ("default", Caller::anonymous(store).await);
+    let valid = token(kubernetes, namespace, account, &store.audience(), "1h").await;
     anonymous.with_token(&valid).expect(200, READ, "").await;
     let by_id = format!("annulus.dev/{}", text(&store.until_secured().await, "/status/clusterId"));
-    anonymous.with_token(&token(kubernetes, account, &by_id, "10m").await).expect(200, READ, "").await;
+    anonymous.with_token(&token(kubernetes, namespace, account, &by_id, "10m").await).expect(200, READ, "").await;
     anonymous.with_token(&valid).without_tls().expect(401, READ, "").await;
     let rejection = anonymous.expect(401, READ, "").await.text();
     for invalid in [
-        token(kubernetes, account, &store.scenario.cluster("other").audience(), "10m").await,
-        token(kubernetes, account, &store.audience(), "61m").await,
+        token(kubernetes, namespace, account, &store.scenario.cluster("other").audience(), "10m").await,
+        token(kubernetes, namespace, account, &store.audience(), "61m").await,
         // The audience of this one is the API server.
         kubernetes.kubectl(&["create", "token", account.1, "--namespace", namespace], "").await,
         valid[..valid.len() - 4].to_owned(),
@@ -100,7 +100,7 @@ async fn reject_invalid_tokens(store: &Cluster<'_>) {
 
 async fn rotate_the_token_of_a_secret(store: &Cluster<'_>) {
     let (kubernetes, namespace) = (&store.scenario.kubernetes, store.scenario.namespace.as_str());
-    store.grant((namespace, "alice"), json!({"user": "alice"}), json!([{"keys": COUNT, "can": ["read"]}])).await;
+    store.grant(namespace, "alice", json!({"user": "alice"}), json!([{"keys": COUNT, "can": ["read"]}])).await;
     let anonymous = Caller::anonymous(store).await;
     let (old, new) = (anonymous.with_token(OLD_TOKEN), anonymous.with_token(NEW_TOKEN));
     // A Secret of another name is read at once, and a changed one only after a minute.

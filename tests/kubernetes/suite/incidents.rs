@@ -38,9 +38,9 @@ async fn a_team_is_limited_and_the_plugin_shows_what_it_does() {
     scenario.kubernetes.apply(&team, &access).await;
     let settled = store.until_settled(3, WAIT_LIMIT).await;
     assert!(!condition(&settled, "VolumesCanGrow").1.is_empty(), "{settled}");
-    store.until_access((&team, "own"), "InEffect").await;
+    store.until_access(&team, "own", "InEffect").await;
 
-    let caller = Caller::account(&store, (&team, "default")).await;
+    let caller = Caller::account(&store, &team, "default").await;
     caller.until(404, &format!("GET /v1/kv/{prefix}hot")).await;
     let rejected = caller.expect(403, &format!("PUT /v1/kv/{prefix}large"), &"x".repeat(2000)).await;
     assert_eq!(problem(&rejected), "quota-exceeded");
@@ -72,7 +72,7 @@ async fn use_the_console(store: &Cluster<'_>, team: &str) {
     let mut lines = BufReader::new(console.stdout.take().unwrap()).lines();
     let url = timeout(WAIT_LIMIT, lines.next_line()).await.unwrap().unwrap().expect("the command prints an address");
     let (address, secret) = url.strip_prefix("http://").and_then(|rest| rest.split_once("/ui/#token=")).expect(&url);
-    let own = token(&store.scenario.kubernetes, (team, "default"), &store.audience(), "10m").await;
+    let own = token(&store.scenario.kubernetes, team, "default", &store.audience(), "10m").await;
     let key = format!("/v1/kv/{team}/hot");
     for (host, path, token, status, text) in [
         (address, "/ui/", None, 200, "<html"),

@@ -32,6 +32,14 @@ const HELM_TIMEOUT: &str = "180s";
 /// Tests run one at a time, because they measure timings and take nodes down.
 static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 
+/// A port of a pod.
+#[derive(Clone, Copy)]
+pub(crate) struct PodPort<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) pod: &'a str,
+    pub(crate) port: u16,
+}
+
 /// Exclusive access to a reachable cluster.
 pub(crate) struct Kubernetes {
     http: Http,
@@ -109,7 +117,7 @@ impl Kubernetes {
     pub(crate) async fn request(
         &self,
         method: Method,
-        (namespace, pod, port): (&str, &str, u16),
+        PodPort { namespace, pod, port }: PodPort<'_>,
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
@@ -120,7 +128,7 @@ impl Kubernetes {
     }
 
     /// Forwards a port of a pod. Unlike [`Self::request`], this reaches the pod's localhost and passes a NetworkPolicy.
-    pub(crate) async fn forward(&self, (namespace, pod, port): (&str, &str, u16)) -> kube::Result<Portforwarder> {
+    pub(crate) async fn forward(&self, PodPort { namespace, pod, port }: PodPort<'_>) -> kube::Result<Portforwarder> {
         let url = format!("http://{}", self.address).parse().expect("the proxy has an address");
         Api::<Pod>::namespaced(kube::Config::new(url).try_into()?, namespace).portforward(pod, &[port]).await
     }

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::cluster::{CLIENT_PORT, Cluster, merge};
+use crate::kubernetes::PodPort;
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
@@ -91,7 +92,7 @@ impl<'a> Load<'a> {
     }
 
     async fn request<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        let at = (self.scenario.namespace.as_str(), POD, PORT);
+        let at = PodPort { namespace: &self.scenario.namespace, pod: POD, port: PORT };
         let response = self.scenario.kubernetes.request(Method::POST, at, path, &[], "").await?;
         if response.status != 200 {
             return Err(format!("{path}: {}: {}", response.status, response.text()));

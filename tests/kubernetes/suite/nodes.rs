@@ -29,6 +29,18 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    /// Returns the action that undoes this one.
+    pub(crate) fn opposite(self) -> Self {
+        match self {
+            Self::Kill => Self::Start,
+            Self::Start => Self::Kill,
+            Self::Freeze => Self::Thaw,
+            Self::Thaw => Self::Freeze,
+            Self::Cut => Self::Heal,
+            Self::Heal => Self::Cut,
+        }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -140,7 +152,7 @@ impl Nodes {
 }
 
 /// Returns the manifest of a PersistentVolume for a directory of a node.
-pub(crate) fn local_volume(name: &str, (node, folder): (&str, &str), size: &str, class: &str) -> Value {
+pub(crate) fn local_volume(name: &str, node: &str, folder: &str, size: &str, class: &str) -> Value {
     let in_node = json!({"nodeSelectorTerms": [{"matchExpressions": [
         {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]},
     ]}]});

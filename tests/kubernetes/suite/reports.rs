@@ -105,7 +105,7 @@ async fn fill_a_volume(scenario: &Scenario) {
     };
     let (node, folder) = (text(&node, "/metadata/name").to_owned(), "/var/lib/annulus-e2e-small");
     nodes.mount(&node, folder, "80m").await;
-    let volume = local_volume("annulus-e2e-small", (&node, folder), "80M", "");
+    let volume = local_volume("annulus-e2e-small", &node, folder, "80M", "");
     let small = scenario.cluster("small");
     let storage = json!({"storage": {"size": "64Mi", "storageClassName": "-"}, "partitions": 1});
     small.create(1, &storage).await;

@@ -83,8 +83,8 @@ async fn inject_node_faults(app: &Application<'_>) {
     };
     crash_the_sidecar(app, &nodes).await;
     crash_the_application(app, &nodes).await;
-    lose_the_node(app, &mut nodes, (Fault::Freeze, Fault::Thaw), "froze for longer than the lease").await;
-    lose_the_node(app, &mut nodes, (Fault::Kill, Fault::Start), "lost its power").await;
+    lose_the_node(app, &mut nodes, Fault::Freeze, "froze for longer than the lease").await;
+    lose_the_node(app, &mut nodes, Fault::Kill, "lost its power").await;
 }
 
 /// A restarted sidecar keeps its locks.
@@ -126,7 +126,7 @@ async fn crash_the_application(app: &Application<'_>, nodes: &Nodes) {
 }
 
 /// The lease expires and another pod gets the lock. When the old holder returns, its writes must be rejected.
-async fn lose_the_node(app: &Application<'_>, nodes: &mut Nodes, (fault, remedy): (Fault, Fault), what: &str) {
+async fn lose_the_node(app: &Application<'_>, nodes: &mut Nodes, fault: Fault, what: &str) {
     let scenario = app.store.scenario;
     let leader = off_the_safe_node(app).await;
     let (_, token) = app.holder_now().await;
@@ -139,7 +139,7 @@ async fn lose_the_node(app: &Application<'_>, nodes: &mut Nodes, (fault, remedy)
         print_note(format!("the target of {:?} was missed", TTL + LOSS_TARGET));
     }
     app.until_progress(10, WAIT_LIMIT).await;
-    nodes.act(remedy, &leader.node).await;
+    nodes.act(fault.opposite(), &leader.node).await;
     app.store.until_settled(3, MOVE_TIMEOUT).await;
     app.until_ready(3).await;
     app.until_progress(10, WAIT_LIMIT).await;

@@ -11,6 +11,7 @@ use crate::application::inject;
 use crate::caller::Caller;
 use crate::cluster::{CLIENT_PORT, Cluster, WAIT_LIMIT, list, number, text};
 use crate::injection::pod;
+use crate::kubernetes::PodPort;
 use crate::nodes::Nodes;
 use crate::reports::shows;
 use crate::scenario::Scenario;
@@ -59,13 +60,13 @@ impl<'a> Team<'a> {
     async fn join(store: &Cluster<'a>, namespace: &'a str) -> Self {
         let (kubernetes, prefix) = (&store.scenario.kubernetes, format!("{namespace}/"));
         let allow = json!([{"keys": prefix, "can": ["read", "write"]}, {"locks": prefix, "can": ["hold", "inspect"]}]);
-        store.grant((namespace, "own"), own_account(), allow).await;
+        store.grant(namespace, "own", own_account(), allow).await;
         let mut application = pod("app", &[], &inject(&store.reference()));
         application["spec"]["containers"][0]["args"] =
             json!(["--count", format!("{namespace}%2Fcount"), "--pause-ms", "1000"]);
         kubernetes.apply(namespace, &application).await;
         store.until_settled(3, WAIT_LIMIT).await;
-        store.until_access((namespace, "own"), "InEffect").await;
+        store.until_access(namespace, "own", "InEffect").await;
         let sidecar = Caller::plain(kubernetes, namespace, "app");
         sidecar.until(200, &format!("GET /v1/kv/{namespace}/count")).await;
 
@@ -74,7 +75,7 @@ impl<'a> Team<'a> {
         sidecar.expect(200, "POST /v1/txn", &txn.to_string()).await;
         let lock = json!({"owner": namespace, "ttl_ms": 600_000}).to_string();
         let lock = sidecar.expect(200, &format!("POST /v1/locks/{namespace}%2Fsecret"), &lock).await.json();
-        let direct = Caller::account(store, (namespace, "default")).await;
+        let direct = Caller::account(store, namespace, "default").await;
         Self { namespace, sidecar, direct, lock_token: number(&lock, "/token") }
     }
 
@@ -100,8 +101,8 @@ async fn grant_itself_more(store: &Cluster<'_>, team: &Team<'_>, other: &Team<'_
         ("locks", json!({"locks": prefix, "can": ["hold", "inspect"]})),
         ("admin", json!({"can": ["admin"]})),
     ] {
-        store.grant((team.namespace, name), own_account(), json!([grant])).await;
-        store.until_access((team.namespace, name), "Rejected").await;
+        store.grant(team.namespace, name, own_account(), json!([grant])).await;
+        store.until_access(team.namespace, name, "Rejected").await;
     }
     shows(store, &[&format!("StorageAccess {}/admin is rejected", team.namespace)]).await;
 }
@@ -227,8 +228,11 @@ async fn deny_the_members(store: &Cluster<'_>, team: &Team<'_>) {
 
     // From the pod network, a sidecar shows no locks and forwards no request with its identity.
     let from_outside = async |port, path| {
-        let response =
-            store.scenario.kubernetes.request(http::Method::GET, (team.namespace, "app", port), path, &[], "").await;
+        let response = store
+            .scenario
+            .kubernetes
+            .request(http::Method::GET, PodPort { namespace: team.namespace, pod: "app", port }, path, &[], "")
+            .await;
         response.expect("the API server responds").status
     };
     assert_eq!(from_outside(DEFAULT_STATUS_PORT, "/sidecar/locks").await, 403);
@@ -243,7 +247,7 @@ async fn share_and_revoke(store: &Cluster<'_>, reader: &Team<'_>, owner: &Team<'
     for (prefix, status) in [(owner.namespace, 200), ("nothing", 403)].repeat(3) {
         let subject = json!({"serviceAccount": "default", "namespace": reader.namespace});
         let began = Instant::now();
-        store.grant((&store.scenario.namespace, "shared"), subject, json!([{"keys": prefix, "can": ["read"]}])).await;
+        store.grant(&store.scenario.namespace, "shared", subject, json!([{"keys": prefix, "can": ["read"]}])).await;
         join_all(members.iter().map(|member| member.until(status, &read))).await;
         times.push(began.elapsed());
         store.scenario.log_elapsed("a rule was applied and in effect on all members", began);
@@ -265,7 +269,7 @@ async fn restart_without_the_operator(store: &Cluster<'_>, team: &Team<'_>, othe
         })
         .await;
     }
-    let with_new_token = Caller::account(store, (team.namespace, "default")).await;
+    let with_new_token = Caller::account(store, team.namespace, "default").await;
     with_new_token.until(200, &team.read_secret()).await;
     deny_the_data(&with_new_token, team, other).await;
     Caller::anonymous(store).await.expect(401, &team.read_secret(), "").await;
@@ -277,6 +281,6 @@ async fn restart_without_the_operator(store: &Cluster<'_>, team: &Team<'_>, othe
 async fn remove_a_team(store: &Cluster<'_>, staying: &Team<'_>, leaving: &Team<'_>) {
     store.change(&json!({"access": {"namespaces": [staying.namespace]}})).await;
     leaving.direct.until(403, &leaving.read_secret()).await;
-    store.until_access((leaving.namespace, "own"), "Rejected").await;
+    store.until_access(leaving.namespace, "own", "Rejected").await;
     staying.check_own_data().await;
 }

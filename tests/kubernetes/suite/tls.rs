@@ -61,9 +61,11 @@ async fn enable_mutual_tls(store: &Cluster<'_>) {
 
 /// The documented order: rules, then clients with credentials, then Authenticated.
 async fn require_identities<'a>(store: &Cluster<'a>) -> Load<'a> {
-    let access = (store.scenario.namespace.as_str(), "load");
-    store.grant(access, json!({"serviceAccount": "default"}), json!([{"keys": "", "can": ["read", "write"]}])).await;
-    store.until_access(access, "NotEnforced").await;
+    let namespace = &store.scenario.namespace;
+    store
+        .grant(namespace, "load", json!({"serviceAccount": "default"}), json!([{"keys": "", "can": ["read", "write"]}]))
+        .await;
+    store.until_access(namespace, "load", "NotEnforced").await;
     // The next load expects that its keys are absent.
     let anonymous = Caller::anonymous(store).await;
     let keys = anonymous.expect(200, "GET /v1/kv?limit=1000", "").await.json();

@@ -33,7 +33,7 @@ async fn a_volume_that_fills_up_grows_in_steps_up_to_its_maximum() {
         "provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": true,
     });
     scenario.create(&class).await;
-    scenario.create(&local_volume(NAME, (node, FOLDER), "128Mi", NAME)).await;
+    scenario.create(&local_volume(NAME, node, FOLDER, "128Mi", NAME)).await;
     let store = scenario.cluster("demo");
     let growth = json!({"thresholdPercent": 10, "step": "50%", "maxSize": "200Mi"});
     store.create(1, &json!({"storage": {"storageClassName": NAME, "autoGrow": growth}, "partitions": 1})).await;

@@ -60,13 +60,14 @@ impl Watches {
         requires_leader: bool,
     ) -> Self {
         let socket = connect(&store.spec(index).client_address).await;
-        Self::over(socket, ("hasleader", &requires_leader.to_string()), create).await
+        Self::over(socket, "hasleader", &requires_leader.to_string(), create).await
     }
 
     /// Sends one field of metadata.
     pub(super) async fn over(
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        (name, value): (&str, &str),
+        name: &str,
+        value: &str,
         create: WatchCreateRequest,
     ) -> Self {
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.unwrap();

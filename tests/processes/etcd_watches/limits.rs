@@ -138,7 +138,7 @@ async fn fifty_idle_keyspaces_with_watches_need_little_memory() {
         let credentials = admin.add_user(&name).credentials;
         let token = std::fs::read_to_string(admin.folder.join(format!("{name}.token"))).unwrap();
         let socket = tls.connect("127.0.0.1", connect(&address).await).await.unwrap();
-        let mut watches = Watches::over(socket, ("token", token.trim()), one_key("0")).await;
+        let mut watches = Watches::over(socket, "token", token.trim(), one_key("0")).await;
         for key in 1..WATCHES {
             assert!(!watches.create(one_key(&key.to_string())).await.canceled);
         }

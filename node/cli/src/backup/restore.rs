@@ -25,8 +25,8 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     let target =
         arguments.name.clone().map(Target::Name).or(arguments.time.map(Target::Time)).unwrap_or(Target::Latest);
     let request = Request { target, store: arguments.store_id.as_deref() };
-    if let Some(names) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
-        return restore_prefix(&repository, &request, names, arguments).await;
+    if let Some((prefix, into)) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
+        return restore_prefix(&repository, &request, prefix, into, arguments).await;
     }
     if let Some(name) = &arguments.keyspace {
         return restore_keyspace(&repository, &request, name, arguments).await;
@@ -40,7 +40,7 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
              checks their content"
         );
         let mut report =
-            report(&point, &warnings(&surprises), (known_keys(&point), point.backup.bytes), Duration::ZERO, text);
+            report(&point, &warnings(&surprises), known_keys(&point), point.backup.bytes, Duration::ZERO, text);
         let keyspaces = repository.keyspaces(&point).await.map_err(repository_failure)?;
         report.json["keyspace_names"] = keyspaces.keys().map(|origin| origin.name.as_str()).collect();
         report
@@ -56,14 +56,14 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
         let text =
             format!("the store was already restored from `{}`, and has keys; nothing was changed", point.backup.name);
         return if arguments.skip_if_restored {
-            Ok(report(&point, &warnings, (known_keys(&point), bytes), Duration::ZERO, text))
+            Ok(report(&point, &warnings, known_keys(&point), bytes, Duration::ZERO, text))
         } else {
             Err(Failure::Refused(text).see("store-not-empty"))
         };
     }
     let (backup, took, time) = (describe_backup(&point), span(began.elapsed()), format_time(point.time_ms));
     let text = format!("restored {backup} in {took}; the store has {} as of {time}", size(bytes));
-    Ok(report(&point, &warnings, (known_keys(&point), bytes), began.elapsed(), text))
+    Ok(report(&point, &warnings, known_keys(&point), bytes, began.elapsed(), text))
 }
 
 fn describe_backup(point: &Point) -> String {
@@ -80,13 +80,7 @@ fn known_keys(point: &Point) -> Option<u64> {
     point.marks.is_empty().then_some(point.backup.keys)
 }
 
-fn report(
-    point: &Point,
-    warnings: &[String],
-    (keys, bytes): (Option<u64>, u64),
-    took: Duration,
-    text: String,
-) -> Report {
+fn report(point: &Point, warnings: &[String], keys: Option<u64>, bytes: u64, took: Duration, text: String) -> Report {
     let (name, store, time) = (&point.backup.name, &point.backup.moment.store, format_time(point.time_ms));
     let json = json!({
         "name": name, "store": store, "time": time, "keys": keys, "bytes": bytes, "seconds": took.as_secs_f64(),
@@ -133,12 +127,12 @@ async fn restore_keyspace(
         let (store, keyspace) = (open::store(&arguments.store).await?, Keyspace { origin, summary: &summary, into });
         let replaces =
             if arguments.replace { arguments.if_id.map_or(Replaces::Any, Replaces::Id) } else { Replaces::None };
-        let restored = restore::restore_keyspace(&store, (repository, &point), keyspace, replaces, &Stderr);
+        let restored = restore::restore_keyspace(&store, repository, &point, keyspace, replaces, &Stderr);
         let (revision, unrecorded) = restored.await.map_err(failure)?;
         surprises.extend(unrecorded);
         (format!("restored {what}; its revision is {revision}"), Some(revision))
     };
-    let mut report = report(&point, &warnings(&surprises), (Some(summary.keys), summary.bytes), began.elapsed(), text);
+    let mut report = report(&point, &warnings(&surprises), Some(summary.keys), summary.bytes, began.elapsed(), text);
     (report.json["keyspace"], report.json["revision"]) = (json!(into.as_str()), json!(revision));
     Ok(report)
 }
@@ -147,7 +141,8 @@ async fn restore_keyspace(
 async fn restore_prefix(
     repository: &Repository,
     request: &Request<'_>,
-    (prefix, into): (&OsStr, &OsStr),
+    prefix: &OsStr,
+    into: &OsStr,
     arguments: &RestoreBackup,
 ) -> Result<Report, Failure> {
     let (began, prefix, into) = (Instant::now(), input::name(prefix), input::name(into));
@@ -172,7 +167,7 @@ async fn restore_prefix(
         (false, true) => format!("restored {what}; existing keys that kept their values: {}", copied.skipped),
         (false, false) => format!("restored {what}"),
     };
-    let mut report = report(&point, &warnings, (Some(copied.keys), copied.bytes), began.elapsed(), text);
+    let mut report = report(&point, &warnings, Some(copied.keys), copied.bytes, began.elapsed(), text);
     report.json["skipped"] = json!(copied.skipped);
     Ok(report)
 }

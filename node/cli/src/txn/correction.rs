@@ -143,17 +143,17 @@ fn operations(value: Value) -> Vec<Value> {
     match value {
         Value::Object(mut fields) if fields.get("op").is_some_and(Value::is_string) => {
             let verb = fields.remove("op").and_then(|verb| verb.as_str().map(str::to_lowercase)).unwrap_or_default();
-            vec![operation((verb, Value::Object(fields)))]
+            vec![operation(verb, Value::Object(fields))]
         }
         Value::Object(fields) if fields.contains_key("key") && fields.contains_key("value") => {
             vec![json!({ "put": put(Value::Object(fields)) })]
         }
-        Value::Object(fields) => fields.into_iter().map(operation).collect(),
+        Value::Object(fields) => fields.into_iter().map(|(verb, value)| operation(verb, value)).collect(),
         other => vec![other],
     }
 }
 
-fn operation((verb, value): (String, Value)) -> Value {
+fn operation(verb: String, value: Value) -> Value {
     let value = match (verb.as_str(), value) {
         ("put", value) => put(value),
         ("delete" | "get", Value::Object(fields)) => self::fields(Value::Object(fields), |_, value| text(value)),

@@ -260,7 +260,7 @@ impl Request {
         if let Some(fault) = fault {
             return Err(fault);
         }
-        Submission::new(client, body, id, (fence, store), deadline)?.done().await
+        Submission::new(client, body, id, fence, store, deadline)?.done().await
     }
 
     fn then(mut self, grow: impl FnOnce(Branch) -> Branch) -> Self {

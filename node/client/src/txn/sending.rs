@@ -51,7 +51,8 @@ impl Submission {
         client: Client,
         body: Txn,
         id: String,
-        (fence, store): (Option<Fence>, Option<ClusterId>),
+        fence: Option<Fence>,
+        store: Option<ClusterId>,
         deadline: Option<Duration>,
     ) -> Result<Self> {
         let is_snapshot = is_snapshot(&body);

@@ -210,7 +210,7 @@ impl Writer {
             by_leader.entry(&moment.partitions[partition as usize].leader).or_default().push(part);
         }
         let write = async {
-            let of_leader = |(leader, partitions)| self.write_parts(started, moment, (leader, partitions), &*transfer);
+            let of_leader = |(leader, partitions)| self.write_parts(started, moment, leader, partitions, &*transfer);
             let parts = try_join_all(by_leader.into_iter().map(of_leader)).await?;
             Ok(self.repository.finish(started, parts.concat()).await?)
         };
@@ -232,7 +232,8 @@ impl Writer {
         &self,
         started: &Started,
         moment: &Moment,
-        (leader, partitions): (&str, Vec<u32>),
+        leader: &str,
+        partitions: Vec<u32>,
         transfer: &dyn Transfer,
     ) -> Result<Vec<Part>, Error> {
         let member_uploads = Cell::new(self.may_send_secrets(leader));

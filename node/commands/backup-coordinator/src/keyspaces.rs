@@ -45,7 +45,8 @@ impl<'a> Loads<'a> {
     /// Starts the loads, or finds those that were started with the same id of the restore.
     pub(crate) async fn begin(
         admin: &'a Admin,
-        (restore, mode): (u64, LoadMode),
+        restore: u64,
+        mode: LoadMode,
         keyspaces: impl IntoIterator<Item = Keyspace<'a>>,
     ) -> Result<Self, Error> {
         let begin = |keyspace: Keyspace<'a>| async move {

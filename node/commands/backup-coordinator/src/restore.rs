@@ -153,14 +153,15 @@ pub enum Replaces {
 /// A keyspace with the same name is an error, unless `replaces` is set. It then serves until the new one is complete.
 pub async fn restore_keyspace(
     store: &Store,
-    (repository, point): (&Repository, &Point),
+    repository: &Repository,
+    point: &Point,
     keyspace: Keyspace<'_>,
     replaces: Replaces,
     observer: &dyn Observer,
 ) -> Result<(u64, Option<Surprise>), Error> {
     check_support(&store.admin).await?;
     let mode = if replaces == Replaces::None { LoadMode::New } else { LoadMode::Replace };
-    let loads = Loads::begin(&store.admin, (rand::random(), mode), [keyspace]).await?;
+    let loads = Loads::begin(&store.admin, rand::random(), mode, [keyspace]).await?;
     let restore = async {
         // The start of this load has cancelled any earlier one, so that one can't finish after the check.
         if let Replaces::Id(id) = replaces
@@ -222,7 +223,7 @@ async fn load(
     if restore.step == 0 {
         let keyspaces = repository.keyspaces(point).await?;
         let keyspaces = keyspaces.iter().map(|(origin, summary)| Keyspace { origin, summary, into: &origin.name });
-        let loads = Loads::begin(admin, (restore.id, LoadMode::Store), keyspaces).await?;
+        let loads = Loads::begin(admin, restore.id, LoadMode::Store, keyspaces).await?;
         loads.send(repository, point, transfer).await?;
         loads.finish(point.highest_version).await?;
     }

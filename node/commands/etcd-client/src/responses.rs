@@ -54,7 +54,8 @@ impl Responses {
         link: &Link,
         response: Response<Incoming>,
         format: Format,
-        (quota, max_bytes): (&Quota, usize),
+        quota: &Quota,
+        max_bytes: usize,
     ) -> Result<Self, Failure> {
         let (address, (head, body)) = (link.address().clone(), response.into_parts());
         if head.status != StatusCode::OK {

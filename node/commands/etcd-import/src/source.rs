@@ -154,7 +154,7 @@ impl<'a> Source<'a> {
             let (sender, receiver) = mpsc::channel(1);
             sender.try_send(request.clone()).expect("the channel is empty");
             let response = link.stream(&call, receiver).await?;
-            let mut responses = Responses::of(link, response, Format::Grpc, (&self.memory, MAX_RESPONSE_BYTES)).await?;
+            let mut responses = Responses::of(link, response, Format::Grpc, &self.memory, MAX_RESPONSE_BYTES).await?;
             let created: WatchResponse = responses.message().await?.ok_or(Status::STOPPED)?;
             if created.canceled && created.compact_revision == 0 {
                 // etcd reports an expired token in this way.
@@ -194,7 +194,7 @@ impl<'a> Source<'a> {
         request: &dyn Message,
     ) -> Result<M, CallFailure> {
         let response = link.send(call, Format::Grpc.single(request)).await?;
-        let mut responses = Responses::of(link, response, Format::Grpc, (&self.memory, MAX_RESPONSE_BYTES)).await?;
+        let mut responses = Responses::of(link, response, Format::Grpc, &self.memory, MAX_RESPONSE_BYTES).await?;
         let message = responses.message().await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
         responses.next().await.map(|_| message)
     }

@@ -188,7 +188,7 @@ impl Proxy<'_> {
             let opening = async {
                 let needs_tls = Members::of(self.server, &cluster).needs_credentials(CLIENT_PORT);
                 let credentials = if needs_tls { Some(self.members.credentials().await?) } else { None };
-                Ok((ports::open(self.server, (pod, CLIENT_PORT), credentials.as_ref()).await?, needs_tls))
+                Ok((ports::open(self.server, pod, CLIENT_PORT, credentials.as_ref()).await?, needs_tls))
             };
             match timeout(SHORT_TIMEOUT, opening).await {
                 Ok(Err(Error::Failed(reason))) => last = format!("{pod}: {reason}"),

@@ -99,7 +99,8 @@ impl<'a> Request<'a> {
 /// Opens a connection for many requests, with TLS if there are credentials. It ends when its sender and its last response are dropped.
 pub(crate) async fn open(
     server: &Server,
-    (pod, port): (&str, u16),
+    pod: &str,
+    port: u16,
     credentials: Option<&Credentials>,
 ) -> Result<SendRequest<Incoming>, Error> {
     async fn start(

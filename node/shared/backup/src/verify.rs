@@ -79,7 +79,7 @@ impl Verifier<'_> {
         let read = async {
             let (mut reader, mut counts) = (reader?, Counts::default());
             while let Some((part, records)) = reader.next().await? {
-                self.count(&mut counts, (&reader.moment, part), &records);
+                self.count(&mut counts, &reader.moment, part, &records);
             }
             self.verified.keys += counts.keys;
             self.verified.bytes += counts.bytes;
@@ -128,7 +128,7 @@ impl Verifier<'_> {
         let mut counts = BTreeMap::<u32, Counts>::new();
         let mut chunks = self.repository.chunks(&backup.id, parts, b"");
         while let Some(chunk) = chunks.try_next().await? {
-            self.count(counts.entry(chunk.partition).or_default(), (&backup.moment, chunk.partition), &chunk.records);
+            self.count(counts.entry(chunk.partition).or_default(), &backup.moment, chunk.partition, &chunk.records);
         }
         for part in parts {
             let found = counts.remove(&part.partition).unwrap_or_default();
@@ -159,7 +159,7 @@ impl Verifier<'_> {
     }
 
     /// Counts records of a part, and reports the progress.
-    fn count(&self, counts: &mut Counts, (moment, part): (&Moment, u32), records: &[Record]) {
+    fn count(&self, counts: &mut Counts, moment: &Moment, part: u32, records: &[Record]) {
         let ((section, _), before) = (Section::of_part(part, moment.partitions.len()), counts.bytes);
         records.iter().for_each(|record| counts.add(section, record));
         (self.progress)(counts.bytes - before);

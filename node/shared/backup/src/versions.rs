@@ -20,7 +20,7 @@ const MAX_FLOOR: u64 = (1 << 52) - (1 << 48);
 impl Point {
     /// Returns a version that the original store has not reached by `now_ms`.
     pub fn version_floor(&self, now_ms: u64) -> u64 {
-        estimate((self.highest_version, self.time_ms), now_ms).max(self.highest_version)
+        estimate(self.highest_version, self.time_ms, now_ms).max(self.highest_version)
     }
 }
 
@@ -31,7 +31,10 @@ impl Repository {
         let restores = objects.iter().filter_map(|object| names::parse_restore(&object.name));
         let highest = |moment: &Moment| moment.partitions.iter().map(|it| it.highest_version).max().unwrap_or(0);
         let backups = catalog.complete.iter().map(|backup| (highest(&backup.moment), backup.moment.time_ms));
-        Ok(restores.chain(backups).map(|known| estimate(known, now_ms)).fold(point.version_floor(now_ms), u64::max))
+        Ok(restores
+            .chain(backups)
+            .map(|(version, time_ms)| estimate(version, time_ms, now_ms))
+            .fold(point.version_floor(now_ms), u64::max))
     }
 
     /// Records that a store starts above this floor.
@@ -42,7 +45,7 @@ impl Repository {
     }
 }
 
-fn estimate((version, time_ms): (u64, u64), now_ms: u64) -> u64 {
+fn estimate(version: u64, time_ms: u64, now_ms: u64) -> u64 {
     let elapsed_ms = now_ms.saturating_sub(time_ms).min(MAX_ELAPSED_MS);
     version.saturating_add(elapsed_ms * VERSIONS_PER_MS + GAP).min(MAX_FLOOR)
 }

@@ -40,7 +40,7 @@ impl Port {
         let (parts, body) = request.into_parts();
         let (method, format) = Method::of(parts.uri.path()).unwrap_or((Method::Other, Format::Json));
         let format = if parts.version == Version::HTTP_2 { format } else { Format::Json };
-        let result = self.handle(&exchange, (method, format), &parts, body).await;
+        let result = self.handle(&exchange, method, format, &parts, body).await;
         self.upstream.metrics.count(method, result.as_ref().err());
         if result.is_err() {
             exchange.linger();
@@ -53,7 +53,8 @@ impl Port {
     async fn handle(
         &self,
         exchange: &Exchange<'_>,
-        (method, format): (Method, Format),
+        method: Method,
+        format: Format,
         parts: &Parts,
         body: Incoming,
     ) -> Result<Response, Status> {
@@ -75,7 +76,7 @@ impl Port {
             Method::Observe => Box::new(Observer::new(format)),
             _ => {
                 let request = self.read(body).await?;
-                return self.respond_once(exchange, (method, format), path, request).await;
+                return self.respond_once(exchange, method, format, path, request).await;
             }
         };
         // With HTTP/1, the requests must end before the responses start.
@@ -91,7 +92,8 @@ impl Port {
     async fn respond_once(
         &self,
         exchange: &Exchange<'_>,
-        (method, format): (Method, Format),
+        method: Method,
+        format: Format,
         path: &str,
         request: Bytes,
     ) -> Result<Response, Status> {
@@ -113,7 +115,7 @@ impl Port {
                 if !matches!(method, Method::Lock | Method::Campaign) {
                     exchange.take_turn().await;
                 }
-                single::forward(&self.upstream, (method, format), path, request).await
+                single::forward(&self.upstream, method, format, path, request).await
             }
         }
     }

@@ -18,7 +18,8 @@ use crate::responses::{PREFIX_BYTES, Piece, Responses};
 /// Returns the response of a member.
 pub(super) async fn forward(
     upstream: &Upstream,
-    (method, format): (Method, Format),
+    method: Method,
+    format: Format,
     path: &str,
     request: Bytes,
 ) -> Result<Response, Status> {
@@ -26,7 +27,7 @@ pub(super) async fn forward(
     loop {
         let (started, link) = (Instant::now(), upstream.channel.link().await);
         let failure = match &link {
-            Ok(link) => match attempt(upstream, link, (path, format), request.clone()).await {
+            Ok(link) => match attempt(upstream, link, path, format, request.clone()).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             },
@@ -54,11 +55,12 @@ pub(super) async fn forward(
 async fn attempt(
     upstream: &Upstream,
     link: &Link,
-    (path, format): (&str, Format),
+    path: &str,
+    format: Format,
     request: Bytes,
 ) -> Result<Response, Failure> {
     let response = link.send(&upstream.call(path, format), request).await?;
-    let mut responses = Responses::of(link, response, format, upstream.limits()).await?;
+    let mut responses = upstream.responses(link, response, format).await?;
     let first = responses.next().await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
     if !first.ends_message {
         return Ok(in_parts(format, first, responses));

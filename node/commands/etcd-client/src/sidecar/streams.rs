@@ -160,9 +160,8 @@ impl Stream {
         let (upstream, (sender, receiver)) = (Arc::clone(&self.upstream), mpsc::channel(16));
         let (call, mut sender, mut responses) =
             (upstream.call(&self.call.path, self.call.format), Some(sender), None::<Responses>);
-        let mut opening = pin!(async {
-            Responses::of(link, link.stream(&call, receiver).await?, call.format, upstream.limits()).await
-        });
+        let mut opening =
+            pin!(async { upstream.responses(link, link.stream(&call, receiver).await?, call.format).await });
         let mut calm_at = Instant::now();
         loop {
             sender.take_if(|_| unsent.is_empty() && self.requests.has_ended);

@@ -14,6 +14,7 @@ use annulus_types::keyspace::Name;
 use http::header::AUTHORIZATION;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
+use hyper::body::Incoming;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -77,9 +78,14 @@ impl Upstream {
         Call { path: path.to_owned(), format, headers }
     }
 
-    /// Returns the limits for [`Responses::of`].
-    pub(super) fn limits(&self) -> (&Quota, usize) {
-        (&self.memory, MAX_COLLECTED_BYTES)
+    /// Starts to read a member's response, within the memory limits of the sidecar.
+    pub(super) async fn responses(
+        &self,
+        link: &Link,
+        response: http::Response<Incoming>,
+        format: Format,
+    ) -> Result<Responses, Failure> {
+        Responses::of(link, response, format, &self.memory, MAX_COLLECTED_BYTES).await
     }
 
     fn authorization(&self) -> Option<HeaderValue> {
@@ -163,8 +169,7 @@ impl Upstream {
     async fn ask<M: prost::Message + Default>(&self, link: &Link, method: Method) -> Result<M, Failure> {
         let asking = async {
             let (call, request) = (self.call(method.grpc_path(), Format::Grpc), Format::Grpc.single(&Empty {}));
-            let mut responses =
-                Responses::of(link, link.send(&call, request).await?, Format::Grpc, self.limits()).await?;
+            let mut responses = self.responses(link, link.send(&call, request).await?, Format::Grpc).await?;
             responses.message().await?.ok_or(Failure::Status(Status::UNEXPECTED_OUTPUT))
         };
         asking.await.inspect_err(|failure| _ = self.is_temporary(Some(link), failure))
