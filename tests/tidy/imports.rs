@@ -1,4 +1,5 @@
-//! Files of a crate must not import each other in a cycle. Then each one can be read, tested and moved with only what is below it.
+//! The files of a crate must not import each other in a cycle, and neither must its top-level modules.
+//! Then each one can be read, tested and moved with only what is below it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,11 +16,8 @@ use crate::syntax::{Trees, with_trees};
 type Module = Vec<String>;
 
 #[test]
-fn files_do_not_import_each_other_in_a_cycle() {
-    assert_none(
-        "import cycles; move what both files need into a third one below them",
-        with_trees(cycles_of_all_crates),
-    );
+fn files_and_modules_do_not_import_each_other_in_a_cycle() {
+    assert_none("import cycles; move what both need into a third module below them", with_trees(cycles_of_all_crates));
 }
 
 fn cycles_of_all_crates(trees: &Trees) -> Vec<String> {
@@ -45,9 +43,21 @@ fn cycles_of_all_crates(trees: &Trees) -> Vec<String> {
             imports.found.remove(module);
             (module.clone(), imports.found)
         });
-        found.extend(cycles(&imports.collect()).iter().map(|cycle| format!("{}: {cycle}", root.display())));
+        let imports = imports.collect();
+        let all = [cycles(&imports), cycles(&between_top_level_modules(&imports))].concat();
+        found.extend(all.iter().map(|cycle| format!("{}: {cycle}", root.display())));
     }
     found
+}
+
+/// Counts each file as a part of its top-level module.
+fn between_top_level_modules(imports: &BTreeMap<Module, BTreeSet<Module>>) -> BTreeMap<Module, BTreeSet<Module>> {
+    let top = |module: &Module| -> Module { module.iter().take(1).cloned().collect() };
+    let mut joined: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
+    for (from, imported) in imports {
+        joined.entry(top(from)).or_default().extend(imported.iter().map(top).filter(|to| *to != top(from)));
+    }
+    joined
 }
 
 fn has_library(folder: &Path) -> bool {
@@ -177,4 +187,12 @@ fn a_cycle_is_found_and_a_chain_is_none() {
     assert_eq!(imports(&[("a", &["b", "c"]), ("b", &["c"]), ("c", &[])]), [""; 0]);
     let found = imports(&[("a", &["b"]), ("b", &["c", "d"]), ("c", &["b"]), ("d", &[])]);
     assert_eq!(found, ["b -> c; c -> b"]);
+}
+
+#[test]
+fn modules_can_have_a_cycle_although_their_files_have_none() {
+    let import = |from: &str, to: &str| (module(Path::new(from)), BTreeSet::from([module(Path::new(to))]));
+    let imports = BTreeMap::from([import("a/x.rs", "b/x.rs"), import("b/y.rs", "a/y.rs"), import("c/x.rs", "c/y.rs")]);
+    assert_eq!(cycles(&imports), [""; 0]);
+    assert_eq!(cycles(&between_top_level_modules(&imports)), ["a -> b; b -> a"]);
 }

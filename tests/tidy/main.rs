@@ -14,6 +14,7 @@ mod repository;
 mod rust;
 mod suites;
 mod syntax;
+mod types;
 mod wording;
 
 /// Fails with the whole list unless it is empty.

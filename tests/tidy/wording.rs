@@ -1,7 +1,5 @@
 //! Checks the writing rules of STYLE.md.
 
-use std::path::Path;
-
 use syn::visit::{self, Visit};
 use syn::{Attribute, Ident, ImplItem, Item, Visibility};
 
@@ -21,7 +19,7 @@ fn the_number_of_discouraged_phrases_only_decreases() {
     assert!(patterns.len() >= 24, "patterns are missing from the table in STYLE.md");
     let mut found = Vec::new();
     for file in files().iter().filter(|file| {
-        !["STYLE.md", "LICENSE", "tests/compatibility/released_api.txt"].map(Path::new).contains(&file.as_path())
+        !["STYLE.md", "LICENSE", "tests/compatibility/released_api"].iter().any(|path| file.starts_with(path))
     }) {
         let matches = find_phrases(&text(file).unwrap_or_default(), &patterns);
         found.extend(matches.iter().map(|(line, pattern)| format!("{}:{line}: {pattern}", file.display())));
