@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use annulus_api::problem::Kind;
 use annulus_crds::storage_cluster::Settings;
 use annulus_node::config::{self, Config, Partial, SETTINGS};
-use annulus_operator::clusters::plan::{Gate};
+use annulus_operator::clusters::plan::Gate;
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 

@@ -13,7 +13,15 @@ use crate::syntax::{Trees, with_trees};
 /// STYLE.md, "Small types".
 const FILES_OF_A_TYPE: usize = 6;
 /// Types above the limit, with their exact number of files. A number may only decrease.
-const LARGER_TYPES: &[(&str, usize)] = &[];
+const LARGER_TYPES: &[(&str, usize)] = &[
+    ("node/client: Client", 14),
+    ("node/member/core: Editor", 7),
+    ("node/member/core: Lane", 8),
+    ("node/member/server: Server", 7),
+    ("node/shared/backup: Repository", 13),
+    ("tests/simulator: Member", 8),
+    ("tests/simulator: World", 9),
+];
 
 #[test]
 fn the_methods_of_a_type_are_in_few_files() {

@@ -32,10 +32,6 @@ impl<'a> Table<'a> {
         Self { state, id }
     }
 
-    pub(crate) fn state(self) -> &'a dyn State {
-        self.state
-    }
-
     pub(crate) fn id(self) -> TableId {
         self.id
     }

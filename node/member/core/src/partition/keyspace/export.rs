@@ -15,7 +15,7 @@ use crate::partition::keyspace::read::Records;
 use crate::partition::keyspace::record::{HEAD, LEASE, Lease, content_key, saved_key, take_head, take_number};
 use crate::partition::keyspace::summary::Keyspace;
 use crate::partition::moment::apply::Moments;
-use crate::partition::moment::read::batch_of;
+use crate::partition::moment::read_batch;
 use crate::partition::moment::{RecordsQuery, Response};
 use crate::partition::table::{Error, Table};
 
@@ -150,7 +150,7 @@ impl Rows<'_> {
         let prefixes = [saved_in(self.moment), self.since.map_or_else(|| content_key(id, self.kind, &[]), saved_in)];
         let (mut merged, mut next) = (BTreeMap::<Bytes, [Option<Bytes>; 2]>::new(), None);
         for (at, prefix) in prefixes.iter().enumerate() {
-            let batch = batch_of(table, prefix, from, BATCH_RECORDS)?;
+            let batch = read_batch(table, prefix, from, BATCH_RECORDS)?;
             batch.records.into_iter().for_each(|(key, record)| merged.entry(key).or_default()[at] = Some(record));
             next = next.into_iter().chain(batch.next).min();
         }

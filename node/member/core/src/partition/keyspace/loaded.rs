@@ -8,7 +8,7 @@ use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::read::Records;
 use crate::partition::keyspace::record::{HEAD, LEASE, content_key};
 use crate::partition::keyspace::response::{Failure, Header, Output, Response};
-use crate::partition::moment::read::batch_of;
+use crate::partition::moment::read_batch;
 use crate::partition::table::{Error, Table};
 
 /// Maximum number of rows in a page.
@@ -30,7 +30,7 @@ pub(super) fn loaded_rows(
         other => (HEAD, other.map_or(&[][..], |(_, from)| from)),
     };
     let records = Records { table, id };
-    let batch = batch_of(table, &content_key(id, kind, &[]), from, PAGE_ROWS)?;
+    let batch = read_batch(table, &content_key(id, kind, &[]), from, PAGE_ROWS)?;
     let (mut rows, mut bytes, mut next) = (Vec::new(), 0, batch.next);
     for (key, record) in batch.records {
         if bytes >= LIST_BYTES {

@@ -12,8 +12,8 @@ use crate::codec::{Reader, Writer};
 use crate::partition::context::Context;
 use crate::partition::moment::codec::{decode_moment, encode_moment};
 use crate::partition::moment::command::{Attempt, MARK_KEPT_MS, Moment, RecordsQuery, Response};
-use crate::partition::moment::read::{MomentView, batch_of};
-use crate::partition::moment::record::{RESULT, SAVED, content_key, content_prefix, moment_key, tally_key};
+use crate::partition::moment::read::MomentView;
+use crate::partition::moment::record::{RESULT, SAVED, content_key, content_prefix, moment_key, read_batch, tally_key};
 use crate::partition::record::{MOMENT, MOMENT_CONTENT, value_key, value_tally};
 use crate::partition::table::{Error, Table};
 use crate::partition::tallies::write_tally;
@@ -139,7 +139,7 @@ impl Moments {
         }
         let (prefix, mut next) = (content_key(id, RESULT, &[]), Some(Bytes::new()));
         while let Some(from) = next {
-            let batch = batch_of(context.table(), &prefix, &from, usize::MAX)?;
+            let batch = read_batch(context.table(), &prefix, &from, usize::MAX)?;
             for (key, result) in batch.records {
                 let (result_key, saved_key) = (content_key(id, RESULT, &key), content_key(id, SAVED, &key));
                 moment.saved_bytes -= stored_bytes(&result_key, &result);
@@ -246,7 +246,7 @@ impl Moments {
         let id = self.moments[at].id;
         let prefix = content_prefix(id);
         let from = self.removed_until.take().filter(|(of, _)| *of == id).map(|(_, from)| from).unwrap_or_default();
-        let batch = batch_of(context.table(), &prefix, &from, MAX_REMOVED)?;
+        let batch = read_batch(context.table(), &prefix, &from, MAX_REMOVED)?;
         for (key, _) in batch.records {
             context.delete([&prefix, &key[..]].concat().into());
         }

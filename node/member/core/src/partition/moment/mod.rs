@@ -30,4 +30,4 @@ pub(super) mod read;
 mod record;
 
 pub use command::*;
-pub(super) use record::keyspace_content_key;
+pub(super) use record::{keyspace_content_key, read_batch};

@@ -82,7 +82,7 @@ impl<'a> MomentView<'a> {
 
     /// Every key that differs between two moments has changed after the earlier mark, so that moment has saved it.
     pub(super) fn changed_records(&self, since: MomentId, from: &[u8]) -> Result<Response, Error> {
-        let batch = batch_of(self.table, &content_key(since, SAVED, &[]), from, MAX_EXAMINED)?;
+        let batch = read_batch(self.table, &content_key(since, SAVED, &[]), from, MAX_EXAMINED)?;
         let (mut records, mut bytes) = (Vec::new(), 0);
         for (key, before) in batch.records {
             if bytes >= LIST_BYTES {
@@ -103,7 +103,7 @@ impl<'a> MomentView<'a> {
     fn visit(&self, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {
         let (prefix, mut next) = (content_key(self.moment.id, SAVED, &[]), Some(Bytes::copy_from_slice(from)));
         while let Some(from) = next {
-            let mut batch = batch_of(self.table, &prefix, &from, BATCH_RECORDS)?;
+            let mut batch = read_batch(self.table, &prefix, &from, BATCH_RECORDS)?;
             let to = batch.next.as_deref().map_or(Bytes::from_static(&[VALUE + 1]), value_key);
             let mut flow = ControlFlow::Continue(());
             self.table.range(&value_key(&from), Some(&to), &mut |record_key, record| {
@@ -143,9 +143,4 @@ impl<'a> MomentView<'a> {
         let content = |Value { item, deadline_ms }| Content { version: item.version, deadline_ms, value: item.value };
         Ok(Record { key, content: self.decode_value(record)?.map(content) })
     }
-}
-
-/// Reads up to `limit` records whose keys are `prefix` followed by at least `from`.
-pub(crate) fn batch_of(table: Table<'_>, prefix: &[u8], from: &[u8], limit: usize) -> Result<Batch, Error> {
-    Ok(read_batch(table.state(), table.id(), (prefix, from), limit)?)
 }

@@ -7,7 +7,7 @@ use annulus_types::id::MomentId;
 use bytes::Bytes;
 
 use crate::partition::record::{MOMENT, MOMENT_CONTENT, MOMENT_TALLY};
-use crate::state::{Error, State, TableId};
+use crate::partition::table::{Error, Table};
 
 /// The state of a key in the moment.
 pub(super) const SAVED: u8 = 0;
@@ -50,14 +50,9 @@ pub(crate) fn keyspace_content_key(id: MomentId, key: &[u8]) -> Bytes {
 }
 
 /// Reads up to `limit` records whose keys are `prefix` followed by at least `from`.
-pub(crate) fn read_batch(
-    state: &dyn State,
-    table: TableId,
-    (prefix, from): (&[u8], &[u8]),
-    limit: usize,
-) -> Result<Batch, Error> {
+pub(crate) fn read_batch(table: Table<'_>, prefix: &[u8], from: &[u8], limit: usize) -> Result<Batch, Error> {
     let (mut batch, mut bytes) = (Batch { records: VecDeque::new(), next: None }, 0);
-    state.range(table, &[prefix, from].concat(), Some(&[prefix[0] + 1]), &mut |key, value| {
+    table.range(&[prefix, from].concat(), Some(&[prefix[0] + 1]), &mut |key, value| {
         let Some(key) = key.strip_prefix(prefix).map(Bytes::copy_from_slice) else { return ControlFlow::Break(()) };
         if batch.records.len() >= limit || bytes >= BATCH_BYTES {
             batch.next = Some(key);

@@ -20,7 +20,7 @@ pub struct Blocker {
     /// The oldest of the conflicting transactions.
     pub by: Pointer,
     /// The conflicting hold.
-    pub thing: Resource,
+    pub resource: Resource,
     /// Whether all conflicting transactions are younger than the requester.
     pub waits: bool,
 }
@@ -232,7 +232,7 @@ impl Holds {
         });
         let older = part.fence.iter().flat_map(|fence| self.older_writers(fence));
         let (oldest, resource) = holders.chain(older).min_by_key(|(id, _)| self.open[*id].priority)?;
-        Some(Blocker { by: self.pointer(oldest), thing: resource, waits: priority < self.open[oldest].priority })
+        Some(Blocker { by: self.pointer(oldest), resource, waits: priority < self.open[oldest].priority })
     }
 
     /// Returns the prepared attempts with an older token of the same lock. A write with `fence` must wait for them.

@@ -68,7 +68,7 @@ pub fn conflict_of(partition: &Partition, proposed: &ProposedHolds, operation: &
         }
         Operation::Txn(Command::Alone(alone)) => {
             let held = partition.blocks_part(&alone.part, 0).or_else(|| proposed.blocker_of(&alone.part, 0));
-            Conflict::until_free(held.map(|blocker| blocker.thing))
+            Conflict::until_free(held.map(|blocker| blocker.resource))
         }
         Operation::Txn(Command::Prepare(prepare)) => {
             let held = partition.blocks_part(&prepare.part, prepare.priority);
@@ -83,7 +83,7 @@ fn conflict_of_prepare(prepare: &Prepare, blocker: Option<Blocker>) -> Conflict 
         // The same transaction: a repeated request, or a new attempt that replaces an earlier one. The state machine rejects a prepare
         // of another coordinator.
         Some(Blocker { by, .. }) if by.id.name == prepare.id.name => Conflict::Free,
-        Some(Blocker { thing: resource, waits, .. }) if waits || prepare.is_patient => Conflict::Blocked(resource),
+        Some(Blocker { resource, waits, .. }) if waits || prepare.is_patient => Conflict::Blocked(resource),
         Some(Blocker { by, .. }) => Conflict::Yields(Outcome::Blocked { by, waits: false }),
         None => Conflict::Free,
     }

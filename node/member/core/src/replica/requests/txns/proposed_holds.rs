@@ -90,7 +90,7 @@ impl ProposedHolds {
             Some((self.entries.get(at)?, resource))
         });
         let (oldest, resource) = holds.min_by_key(|(prepare, _)| prepare.priority)?;
-        Some(Blocker { by: oldest.by.clone(), thing: resource, waits: priority < oldest.priority })
+        Some(Blocker { by: oldest.by.clone(), resource, waits: priority < oldest.priority })
     }
 
     /// Whether there is an exclusive hold on this key or lock.
