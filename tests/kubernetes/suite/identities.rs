@@ -90,7 +90,7 @@ async fn reject_invalid_tokens(store: &Cluster<'_>) {
         token(kubernetes, namespace, account, &store.scenario.cluster("other").audience(), "10m").await,
         token(kubernetes, namespace, account, &store.audience(), "61m").await,
         // The audience of this one is the API server.
-        kubernetes.kubectl(&["create", "token", account.1, "--namespace", namespace], "").await,
+        kubernetes.kubectl(&["create", "token", account, "--namespace", namespace], "").await,
         valid[..valid.len() - 4].to_owned(),
     ] {
         assert_eq!(anonymous.with_token(invalid.trim()).expect(401, READ, "").await.text(), rejection);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::codec;
 use crate::partition::command::{Item, Page, Scan};
 use crate::partition::moment::command::{Moment, Response};
-use crate::partition::moment::record::{Batch, SAVED, content_key, read_batch, tally_key};
+use crate::partition::moment::record::{SAVED, content_key, read_batch, tally_key};
 use crate::partition::record::{VALUE, Value, value_key, value_tally};
 use crate::partition::table::{Error, Table};
 use crate::partition::tallies::read_tally;
