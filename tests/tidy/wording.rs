@@ -10,7 +10,7 @@ use crate::rust::is_test_only;
 use crate::syntax::{Trees, with_trees};
 
 /// Number of matches that remain in the repository. It may only decrease. All of them are in released names.
-const ALLOWED_MATCHES: usize = 6;
+const ALLOWED_MATCHES: usize = 3;
 
 #[test]
 fn the_number_of_discouraged_phrases_only_decreases() {

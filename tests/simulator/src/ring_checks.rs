@@ -32,6 +32,8 @@ pub enum Violation {
     FenceFell { epoch: u64, before: u64, after: u64 },
     #[error("members {0} and {1} have both led {2} in term {3}")]
     TwoLeaders(usize, usize, GroupId, u64),
+    #[error("member {member} still has a lease of {group}, although term {term} has another leader")]
+    LeaseOutlivesTerm { group: GroupId, term: u64, member: usize },
     /// A replica that lacks committed entries could be elected.
     #[error(
         "{group}: member {member} could be elected by {by:?}, with a log that ends at {last}, when {committed} is committed"
@@ -45,6 +47,18 @@ pub enum Violation {
     NotFaultTolerant { group: GroupId, lost: u64, others: String },
     #[error("the history of the map has a gap, or gives no reason: {0}")]
     History(String),
+}
+
+/// Checks that no earlier leader can still serve reads when `term` gets its leader. The histories of the clients show
+/// this fault only if a write and a read both fall into the overlap.
+pub fn check_leases(members: &[Member], group: GroupId, term: u64, now: u64) -> Result<(), Violation> {
+    let is_stale = |member: &&Member| {
+        member.replica(group).is_some_and(|replica| replica.term() < term && replica.may_read(member.clock_at(now)))
+    };
+    match members.iter().find(is_stale) {
+        Some(stale) => Err(Violation::LeaseOutlivesTerm { group, term, member: stale.index }),
+        None => Ok(()),
+    }
 }
 
 /// The maps, leaders and configurations observed so far.

@@ -379,18 +379,23 @@ impl Scenario {
         self.members + self.spares + self.replacements
     }
 
+    /// Sets what the targeted profiles start from: three members on a fast network, without operators.
+    fn use_plain_store(&mut self) {
+        self.members = 3;
+        self.replication = 3;
+        self.older_releases = 0;
+        self.latency_us = (50, 500);
+        self.map_write_us = 500..=20 * MILLI;
+        self.forward = 0;
+        self.check_every = 8;
+        self.crash_after_election = 0;
+        self.faulty_us = 20 * SECOND;
+        (self.spares, self.replacements, self.zones, self.command_gap_us) = (0, 0, 0, None);
+    }
+
     fn apply_profile(&mut self, profile: Profile, rng: &mut Rng) {
         if profile != Profile::General {
-            self.members = 3;
-            self.replication = 3;
-            self.older_releases = 0;
-            self.latency_us = (50, 500);
-            self.map_write_us = 500..=20 * MILLI;
-            self.forward = 0;
-            self.check_every = 8;
-            self.crash_after_election = 0;
-            self.faulty_us = 20 * SECOND;
-            (self.spares, self.replacements, self.zones, self.command_gap_us) = (0, 0, 0, None);
+            self.use_plain_store();
         }
         match profile {
             Profile::General => {}

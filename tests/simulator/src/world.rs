@@ -479,6 +479,7 @@ impl World {
         let elected = std::mem::take(&mut self.env.elected);
         for (group, term, member) in &elected {
             self.ring.lead(*group, *term, *member)?;
+            ring_checks::check_leases(&self.members, *group, *term, self.env.events.now())?;
         }
         if !elected.is_empty() && self.phase == Phase::Faulty {
             self.crash_after_election();

@@ -108,6 +108,11 @@ impl Replica {
         self.election.is_in_contact(&self.node, now)
     }
 
+    /// Returns whether this replica would answer a linearizable read from its own state.
+    pub fn may_read(&self, now: Instant) -> bool {
+        self.leadership.may_read(&self.node, now)
+    }
+
     /// Returns whether a move or a configuration change is in progress.
     pub fn is_moving(&self) -> bool {
         self.reconfiguration.is_moving(&self.node)
