@@ -5,7 +5,7 @@
 //!      │
 //!   world ── events (virtual time) ── nemesis ─────────────────────────────┐
 //!      │                                                                    ▼
-//!   client, locks, txns ─────▶ node ── lane (its threads) ── core Lane      crashes, cuts, pauses, clocks,
+//!   clients ─────────────────▶ node ── lane (its threads) ── core Lane      crashes, cuts, pauses, clocks,
 //!      │   ◀─replies──    │ ▲            │                             slow and full disks, lost messages
 //!      ▼                  │ └─frames─ network                               │
 //!   history               └────────── storage: WAL, overlay, redb, identity │
@@ -13,6 +13,9 @@
 //!      ▼
 //!   checks, linearizability, locks::checks
 //! ```
+//!
+//! `keyspaces`, `locks`, `moments`, `txns` and `watches` have the parameters, the records and the checks of a feature.
+//! They are used by its client in `clients`, and by the member's side in `serving`.
 //!
 //! `operated` provides the same store to tests that control the machines and run the real operator. Those tests start
 //! and stop members, and send requests to their admin ports (`admin`).
@@ -27,7 +30,7 @@ mod admin_port;
 pub mod bad_blocks;
 pub mod calls;
 pub mod checks;
-pub mod client;
+pub mod clients;
 mod crashes;
 mod damage;
 mod damages;
@@ -61,6 +64,7 @@ pub mod rng;
 mod router;
 pub mod scenario;
 pub mod seeds;
+mod serving;
 pub mod suite;
 pub mod trace;
 pub mod txns;

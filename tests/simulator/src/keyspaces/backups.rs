@@ -11,26 +11,26 @@ use super::model::{Lease, Model};
 
 /// The keys and the leases of a keyspace, without a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Rows {
+pub(crate) struct Rows {
     keys: BTreeMap<Bytes, KeyState>,
     ttls_ms: BTreeMap<LeaseId, u64>,
 }
 
 /// A keyspace in a moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Backup {
-    pub(super) id: u64,
-    pub(super) revision: u64,
-    pub(super) settings: Settings,
-    pub(super) rows: Rows,
+pub(crate) struct Backup {
+    pub(crate) id: u64,
+    pub(crate) revision: u64,
+    pub(crate) settings: Settings,
+    pub(crate) rows: Rows,
 }
 
 /// A hidden keyspace that a restore fills.
 #[derive(Debug, Default)]
-pub(super) struct Loading {
-    pub(super) id: u64,
-    pub(super) restore: u64,
-    pub(super) step: u64,
+pub(crate) struct Loading {
+    pub(crate) id: u64,
+    pub(crate) restore: u64,
+    pub(crate) step: u64,
     settings: Settings,
     rows: Rows,
     /// The keys of one revision are ordered by their arrival.
@@ -39,7 +39,7 @@ pub(super) struct Loading {
 }
 
 impl Rows {
-    pub(super) fn apply(&mut self, row: Row) {
+    pub(crate) fn apply(&mut self, row: Row) {
         match row {
             Row::Key { key, state: Some(state) } => drop(self.keys.insert(key, state)),
             Row::Key { key, state: None } => drop(self.keys.remove(&key)),
@@ -50,7 +50,7 @@ impl Rows {
 }
 
 impl Backup {
-    pub(super) fn of(model: &Model) -> Self {
+    pub(crate) fn of(model: &Model) -> Self {
         let key = |Item { key, head, value }: &Item| {
             let Head { position, create_revision, version, lease, .. } = *head;
             (
@@ -65,12 +65,12 @@ impl Backup {
 }
 
 impl Loading {
-    pub(super) fn new(id: u64, restore: u64, settings: Settings) -> Self {
+    pub(crate) fn new(id: u64, restore: u64, settings: Settings) -> Self {
         Self { id, restore, settings, ..Self::default() }
     }
 
     /// Adds rows, unless a later step has started. Returns whether they were added.
-    pub(super) fn add(&mut self, step: u64, rows: &[Row]) -> bool {
+    pub(crate) fn add(&mut self, step: u64, rows: &[Row]) -> bool {
         if step < self.step {
             return false;
         }
@@ -85,7 +85,7 @@ impl Loading {
         true
     }
 
-    pub(super) fn tally(&self) -> Tally {
+    pub(crate) fn tally(&self) -> Tally {
         let keys = self.rows.keys.iter().map(|(key, state)| Row::Key { key: key.clone(), state: Some(state.clone()) });
         let leases =
             self.rows.ttls_ms.iter().map(|(lease, ttl_ms)| Row::Lease { lease: *lease, ttl_ms: Some(*ttl_ms) });
@@ -95,7 +95,7 @@ impl Loading {
     }
 
     /// Returns the restored keyspace. Its keys keep their revisions and versions, and each lease starts again with its full TTL.
-    pub(super) fn into_model(self, clock_ms: u64, sent_us: u64) -> Model {
+    pub(crate) fn into_model(self, clock_ms: u64, sent_us: u64) -> Model {
         let mut model = Model::new(self.id, self.settings, clock_ms);
         for (key, KeyState { create_revision, mod_revision, version, lease, value }) in self.rows.keys {
             let position = Position { number: self.arrivals[&key], ..Position::start_of(mod_revision) };

@@ -57,11 +57,11 @@ pub enum Case {
 pub struct Coverage(BTreeMap<Case, u64>);
 
 impl Coverage {
-    pub(super) fn add(&mut self, case: Case, has_occurred: bool) {
+    pub(crate) fn add(&mut self, case: Case, has_occurred: bool) {
         *self.0.entry(case).or_default() += u64::from(has_occurred);
     }
 
-    pub(super) fn add_response(&mut self, request: &Request, Response { header, result }: &Response) {
+    pub(crate) fn add_response(&mut self, request: &Request, Response { header, result }: &Response) {
         self.add(Case::Response, true);
         let Request::Read(_, Read::Page(view, _), _) = request else { return };
         self.add(Case::RemovedViewRejected, *result == Err(Failure::Compacted));

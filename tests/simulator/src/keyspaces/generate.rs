@@ -89,7 +89,7 @@ impl Generator {
         }
     }
 
-    pub(super) fn put(&mut self, lease: LeaseId) -> Action {
+    pub(crate) fn put(&mut self, lease: LeaseId) -> Action {
         Action::Put { key: self.key(), value: Some(self.value()), lease: Some(lease), with_previous: false }
     }
 
@@ -151,7 +151,7 @@ impl Generator {
     }
 
     /// Draws a revision. Many are next to the newest one, or to a compaction.
-    pub(super) fn revision(&mut self, model: &Model) -> u64 {
+    pub(crate) fn revision(&mut self, model: &Model) -> u64 {
         let near = match self.rng.below(4) {
             0 => model.visible,
             1 => {
@@ -179,7 +179,7 @@ impl Generator {
         self.rng.number().to_be_bytes().repeat(bytes / 8).into()
     }
 
-    pub(super) fn range(&mut self) -> KeyRange {
+    pub(crate) fn range(&mut self) -> KeyRange {
         match self.rng.below(8) {
             0 => KeyRange::ALL,
             1 => KeyRange { start: self.key(), end: End::Open },

@@ -9,17 +9,13 @@
 //!
 //! `restore_client` replaces keyspaces with their `backups`. After a recovery, `log` builds the truth again from the entries that are left.
 
-mod backups;
-mod connections;
+pub(crate) mod backups;
 pub mod coverage;
 pub mod generate;
-pub mod keyspace_client;
 mod log;
 pub mod model;
 mod reads;
 pub mod record;
-pub mod restore_client;
-mod serving;
 pub mod sessions;
 pub mod truth;
 pub mod violation;

@@ -36,7 +36,7 @@ pub struct Record {
 
 /// A state of the keyspace with some name. Later states are greater, although a recovery can return to an earlier id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Point {
+pub(crate) struct Point {
     recoveries: u32,
     id: u64,
     revision: u64,
@@ -53,9 +53,9 @@ struct Writes {
 
 /// A request in flight.
 #[derive(Debug)]
-pub(super) struct Call {
-    pub(super) name: Name,
-    pub(super) request: Request,
+pub(crate) struct Call {
+    pub(crate) name: Name,
+    pub(crate) request: Request,
     sent_us: u64,
     seen: Option<Point>,
 }
@@ -74,7 +74,7 @@ impl Record {
         }
     }
 
-    pub(super) fn truth(&mut self, name: &Name) -> &mut Truth {
+    pub(crate) fn truth(&mut self, name: &Name) -> &mut Truth {
         &mut self.partitions.get_mut(&self.map.partition_of(name.bytes()).group()).expect("a partition").truth
     }
 
@@ -134,7 +134,7 @@ impl Record {
         self.coverage.add(case, true);
     }
 
-    pub(super) fn send(&mut self, name: Name, request: Request, sent_us: u64) -> Call {
+    pub(crate) fn send(&mut self, name: Name, request: Request, sent_us: u64) -> Call {
         if let Request::Write(_, command) = &request {
             let first = Writes { first_sent_us: sent_us, ..Writes::default() };
             self.writes.entry(encode(&name, command)).or_insert(first).allowed += 1;
@@ -143,14 +143,14 @@ impl Record {
     }
 
     /// Records that a request had no effect, and never will.
-    pub(super) fn reject(&mut self, call: &Call) -> Result<(), Violation> {
+    pub(crate) fn reject(&mut self, call: &Call) -> Result<(), Violation> {
         let Request::Write(name, command) = &call.request else { return Ok(()) };
         let writes = self.writes.get_mut(&encode(name, command)).expect("the request was sent");
         writes.allowed -= 1;
         writes.check(command)
     }
 
-    pub(super) fn respond(&mut self, call: &Call, response: &Response) -> Result<(), Violation> {
+    pub(crate) fn respond(&mut self, call: &Call, response: &Response) -> Result<(), Violation> {
         let (Call { name, request, sent_us, seen }, header) = (call, response.header);
         self.truth(name).check_response(name, request, response)?;
         match (request, *seen) {
@@ -175,16 +175,16 @@ impl Record {
         Ok(())
     }
 
-    pub(super) fn seen(&self, name: &Name) -> Option<Point> {
+    pub(crate) fn seen(&self, name: &Name) -> Option<Point> {
         self.seen.get(name).copied()
     }
 
-    pub(super) fn point(&mut self, name: &Name, id: u64, revision: u64) -> Result<Point, Violation> {
+    pub(crate) fn point(&mut self, name: &Name, id: u64, revision: u64) -> Result<Point, Violation> {
         Ok(Point { recoveries: self.truth(name).model(name, id, revision)?.recoveries, id, revision })
     }
 
     /// Records a revision that all later linearizable reads must have.
-    pub(super) fn observe(&mut self, name: &Name, id: u64, revision: u64) -> Result<(), Violation> {
+    pub(crate) fn observe(&mut self, name: &Name, id: u64, revision: u64) -> Result<(), Violation> {
         let point = self.point(name, id, revision)?;
         let seen = self.seen.entry(name.clone()).or_default();
         *seen = point.max(*seen);

@@ -8,47 +8,47 @@ use annulus_core::partition::keyspace::Name;
 use crate::events::OpenStream;
 
 /// The name and the id of a keyspace.
-pub(super) type FeedKey = (Name, u64);
+pub(crate) type FeedKey = (Name, u64);
 
 /// The feeds and the streams of a process.
 #[derive(Debug, Default)]
 pub struct Streams {
-    pub(super) feeds: BTreeMap<FeedKey, Feed>,
+    pub(crate) feeds: BTreeMap<FeedKey, Feed>,
     /// The connections that wait for their first read.
-    pub(super) opening: BTreeMap<u64, OpenStream>,
-    pub(super) sessions: BTreeMap<u64, Session>,
-    pub(super) calls: BTreeMap<u64, Purpose>,
-    pub(super) last_call: u64,
+    pub(crate) opening: BTreeMap<u64, OpenStream>,
+    pub(crate) sessions: BTreeMap<u64, Session>,
+    pub(crate) calls: BTreeMap<u64, Purpose>,
+    pub(crate) last_call: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) watcher: usize,
-    pub(super) feed: FeedKey,
-    pub(super) stream: Stream,
+pub(crate) struct Session {
+    pub(crate) watcher: usize,
+    pub(crate) feed: FeedKey,
+    pub(crate) stream: Stream,
     /// Whether it waits for the feed or a request, and not for a reply or for its watcher.
-    pub(super) is_idle: bool,
+    pub(crate) is_idle: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Open { connection: u64 },
     Poll(FeedKey),
     Stream { connection: u64 },
 }
 
 impl Streams {
-    pub(super) fn has(&self, connection: u64) -> bool {
+    pub(crate) fn has(&self, connection: u64) -> bool {
         self.opening.contains_key(&connection) || self.sessions.contains_key(&connection)
     }
 
-    pub(super) fn session(&mut self, connection: u64) -> Option<(&mut Session, &mut Feed)> {
+    pub(crate) fn session(&mut self, connection: u64) -> Option<(&mut Session, &mut Feed)> {
         let session = self.sessions.get_mut(&connection)?;
         let feed = self.feeds.get_mut(&session.feed).expect("a process keeps its feeds");
         Some((session, feed))
     }
 
-    pub(super) fn close(&mut self, connection: u64) {
+    pub(crate) fn close(&mut self, connection: u64) {
         if let Some((session, feed)) = self.session(connection) {
             session.stream.end(feed);
         }

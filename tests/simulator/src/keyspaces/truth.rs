@@ -83,12 +83,12 @@ impl Truth {
     }
 
     /// Returns the content that a moment must have.
-    pub(super) fn backup(&self, moment: MomentId, name: &Name) -> Option<&Backup> {
+    pub(crate) fn backup(&self, moment: MomentId, name: &Name) -> Option<&Backup> {
         self.backups.get(&(moment, name.clone()))
     }
 
     /// A recovery keeps the id of a keyspace, so the revision selects among its models.
-    pub(super) fn model(&self, name: &Name, id: u64, revision: u64) -> Result<&Model, Violation> {
+    pub(crate) fn model(&self, name: &Name, id: u64, revision: u64) -> Result<&Model, Violation> {
         let models = self.models.get(name).into_iter().flatten().filter(|model| model.id == id);
         let found = models.reduce(|earlier, later| if later.first_revision <= revision { later } else { earlier });
         found.ok_or_else(|| Violation(format!("{name} has never had the id {id}")))
@@ -132,7 +132,7 @@ impl Truth {
     }
 
     /// Starts a new log at this index. The keyspaces keep their keys and leases.
-    pub(super) fn recover(&mut self, index: u64) -> Result<(), Violation> {
+    pub(crate) fn recover(&mut self, index: u64) -> Result<(), Violation> {
         self.machine.recover_keyspaces(&mut self.state, index).expect(READABLE);
         self.reload();
         self.has_restarted = true;
@@ -145,7 +145,7 @@ impl Truth {
     }
 
     /// Replaces the state with the result of a recovery. The earlier models stay, for the responses that are still on their way.
-    pub(super) fn continue_from(&mut self, recovered: Self) -> Result<(), Violation> {
+    pub(crate) fn continue_from(&mut self, recovered: Self) -> Result<(), Violation> {
         for model in self.models.values_mut().flatten() {
             (model.is_deleted, model.forced_floor) = (true, floor(model, self.machine.clock_ms()));
         }

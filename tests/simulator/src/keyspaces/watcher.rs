@@ -18,10 +18,10 @@ const MAX_WATCHES: usize = 3;
 /// A client that watches one keyspace.
 #[derive(Debug)]
 pub struct KeyspaceWatcher {
-    pub(super) name: Name,
-    pub(super) generator: Generator,
+    pub(crate) name: Name,
+    pub(crate) generator: Generator,
     /// The number and the member of its connection.
-    pub(super) connection: (u64, usize),
+    pub(crate) connection: (u64, usize),
     watches: BTreeMap<WatchId, Watch>,
     last_watch: WatchId,
     /// The events of a large revision, from the first pass and from the second.
@@ -56,14 +56,14 @@ impl KeyspaceWatcher {
     }
 
     /// Returns the requests that resume its watches on a new connection.
-    pub(super) fn resume(&mut self) -> Vec<Request> {
+    pub(crate) fn resume(&mut self) -> Vec<Request> {
         self.parts.clear();
         self.watches.values_mut().for_each(|watch| watch.created_in = None);
         self.watches.values().map(|watch| Request::Create(watch.create.clone())).collect()
     }
 
     /// Draws a request. `None` is a tick for periodic progress.
-    pub(super) fn draw(&mut self, record: &mut Record) -> Option<Request> {
+    pub(crate) fn draw(&mut self, record: &mut Record) -> Option<Request> {
         if self.watches.len() == MAX_WATCHES {
             let cancel = Request::Cancel(*self.watches.keys().nth(self.generator.rng.index(MAX_WATCHES))?);
             return self
@@ -93,7 +93,7 @@ impl KeyspaceWatcher {
     }
 
     /// Checks a response from the keyspace with this id.
-    pub(super) fn receive(&mut self, id: u64, response: Response, record: &mut Record) -> Result<(), Violation> {
+    pub(crate) fn receive(&mut self, id: u64, response: Response, record: &mut Record) -> Result<(), Violation> {
         let continues = matches!(response, Response::Part { pass: Pass::Send { is_first: false, .. }, .. });
         require(continues != self.parts.is_empty(), "the parts of a revision are consecutive", &response)?;
         match response {

@@ -13,8 +13,6 @@
 //! A client measures its lease on its own clock, from the time at which it sent the successful request.
 
 pub mod checks;
-pub mod lock_client;
-mod locked_txn;
 pub mod observations;
 pub mod plan;
 pub mod record;

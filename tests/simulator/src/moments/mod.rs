@@ -4,14 +4,10 @@
 //!  moment_client: Coordinator, reads in pages ──calls──▶ members
 //!        │ first read                │ later reads, and changes since an earlier moment
 //!        ▼                           ▼
-//!  checks: the histories of keys     must equal the first read
+//!  moment_checks: histories of keys  must equal the first read
 //!  and of transactions
 //! ```
 
-pub(crate) mod calls;
-pub mod checks;
-pub mod moment_client;
-mod reading;
 pub mod violation;
 
 use std::collections::BTreeMap;

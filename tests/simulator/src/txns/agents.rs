@@ -14,33 +14,33 @@ use annulus_core::txn::{
 #[derive(Debug, Default)]
 pub struct TxnRunner {
     /// Number of agents so far.
-    pub(super) started: u64,
-    pub(super) agents: BTreeMap<u64, Agent>,
-    pub(super) closes: DeferredCloses,
-    pub(super) contention: Contention,
-    pub(super) recoveries: Recoveries,
+    pub(crate) started: u64,
+    pub(crate) agents: BTreeMap<u64, Agent>,
+    pub(crate) closes: DeferredCloses,
+    pub(crate) contention: Contention,
+    pub(crate) recoveries: Recoveries,
 }
 
 #[derive(Debug)]
-pub(super) struct Agent {
-    pub(super) kind: Kind,
-    pub(super) deadline: Instant,
+pub(crate) struct Agent {
+    pub(crate) kind: Kind,
+    pub(crate) deadline: Instant,
     /// Time of the timer that is scheduled.
-    pub(super) timer: Option<Instant>,
+    pub(crate) timer: Option<Instant>,
     /// Number of rounds of calls so far.
-    pub(super) turns: u32,
-    pub(super) groups: BTreeSet<GroupId>,
+    pub(crate) turns: u32,
+    pub(crate) groups: BTreeSet<GroupId>,
 }
 
 /// The client that waits for an agent's answer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Client {
-    pub(super) number: usize,
-    pub(super) attempt: u64,
+pub(crate) struct Client {
+    pub(crate) number: usize,
+    pub(crate) attempt: u64,
 }
 
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Coordinator {
         driver: Driver<Coordinator>,
         client: Client,
@@ -59,21 +59,21 @@ pub(super) enum Kind {
     },
 }
 
-pub(super) enum AgentResult {
+pub(crate) enum AgentResult {
     Answer(Answer),
     Seen(Seen),
     Decision(Option<Decision>),
 }
 
 /// The output of a step, and the state of the driver after it.
-pub(super) struct Progress {
-    pub(super) output: Output<AgentResult>,
-    pub(super) wake_at: Option<Instant>,
-    pub(super) is_over: bool,
+pub(crate) struct Progress {
+    pub(crate) output: Output<AgentResult>,
+    pub(crate) wake_at: Option<Instant>,
+    pub(crate) is_over: bool,
 }
 
 impl Kind {
-    pub(super) fn step(&mut self, now: Instant, input: Input, closes: &mut DeferredCloses) -> Progress {
+    pub(crate) fn step(&mut self, now: Instant, input: Input, closes: &mut DeferredCloses) -> Progress {
         match self {
             Self::Coordinator { driver, .. } => progress(driver.step(now, input, closes), driver, AgentResult::Answer),
             Self::Snapshot { driver, .. } => progress(driver.step(now, input, closes), driver, AgentResult::Seen),

@@ -1,9 +1,9 @@
 //! The transaction workload and its checks. Clients transfer money, append to lists and move a baton across partitions.
 //!
 //! ```text
-//!   plan ─ parameters        client ──transactions, reads of many keys──▶ runner of a member ───────▶ leaders
+//!   plan ─ parameters        client ──transactions, reads of many keys──▶ serving of a member ──────▶ leaders
 //!                             │   ├──plain reads and writes of the same keys──▶ members       (Coordinator, Snapshot, Recovery)
-//!             generate ───────┘   ├──writes of the keys that all clients use──▶ the history of keys
+//!          random_txns ───────┘   ├──writes of the keys that all clients use──▶ the history of keys
 //!                                 ▼
 //!                    record: responses ──▶ checks: atomicity; graph: strict serializability
 //!                       └──▶ pages: the results of listing_client
@@ -17,15 +17,10 @@
 
 pub mod agents;
 pub mod checks;
-mod final_checks;
-pub mod generate;
 pub mod graph;
-pub mod listing_client;
-mod pages;
+pub(crate) mod pages;
 pub mod plan;
 pub mod record;
-mod runner;
-pub mod txn_client;
 pub mod violation;
 
 use annulus_core::partition::Key;

@@ -10,7 +10,7 @@ use super::violation::Violation;
 use super::{AccountId, Reported, TxnId, account_key, baton_key};
 
 /// Checks a page that was requested at the time `invoked`. The baton counts only if the page covers all its `places`.
-pub(super) fn check(
+pub(crate) fn check(
     record: &mut Record,
     places: usize,
     query: &Query,

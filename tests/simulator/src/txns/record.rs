@@ -81,7 +81,7 @@ pub struct Record {
 }
 
 impl Record {
-    pub(super) fn count(&mut self, case: ListingCase, has_occurred: bool) {
+    pub(crate) fn count(&mut self, case: ListingCase, has_occurred: bool) {
         *self.listings.entry(case).or_default() += u64::from(has_occurred);
     }
 

@@ -6,8 +6,6 @@
 //!  serving: Feed and Watch of a member ──events──▶ watcher: reads slowly, and reconnects anywhere at any event
 //! ```
 
-mod connections;
-mod serving;
 pub mod sessions;
 pub mod truth;
 pub mod watcher;

@@ -7,22 +7,22 @@ use annulus_core::watch::{Bookmark, Call, Feed, Watch};
 /// The feed and the watches of a process.
 #[derive(Debug, Default)]
 pub struct Serving {
-    pub(super) feed: Option<Feed>,
-    pub(super) sessions: BTreeMap<u64, Session>,
-    pub(super) calls: BTreeMap<u64, (Call, Purpose)>,
-    pub(super) last_call: u64,
+    pub(crate) feed: Option<Feed>,
+    pub(crate) sessions: BTreeMap<u64, Session>,
+    pub(crate) calls: BTreeMap<u64, (Call, Purpose)>,
+    pub(crate) last_call: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) watcher: usize,
-    pub(super) watch: Watch,
+pub(crate) struct Session {
+    pub(crate) watcher: usize,
+    pub(crate) watch: Watch,
     /// Whether it waits for the feed, and not for a reply or for its watcher.
-    pub(super) is_idle: bool,
+    pub(crate) is_idle: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Poll,
     Watch {
         connection: u64,

@@ -18,26 +18,26 @@ const OTHER_CLUSTER: ClusterId = ClusterId(*b"an earlier store");
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("watcher {watcher}: {fault}")]
 pub struct Violation {
-    pub(super) watcher: usize,
-    pub(super) fault: String,
+    pub(crate) watcher: usize,
+    pub(crate) fault: String,
 }
 
 /// A client with one watch.
 #[derive(Debug)]
 pub struct Watcher {
-    pub(super) rng: Rng,
-    pub(super) filter: Arc<Filter>,
+    pub(crate) rng: Rng,
+    pub(crate) filter: Arc<Filter>,
     /// The number and the member of its connection.
-    pub(super) connection: (u64, usize),
+    pub(crate) connection: (u64, usize),
     last_id: Option<Bytes>,
     /// The content of each name, and the log index at which it was valid. Names that a reset did not show have no entry.
     view: BTreeMap<Name, Revision>,
     /// The latest position that it has seen of each partition.
     seen: BTreeMap<PartitionId, Position>,
-    pub(super) is_in_reset: bool,
+    pub(crate) is_in_reset: bool,
     expects_reset: bool,
     /// Whether it has reconnected with an id, and received nothing since.
-    pub(super) is_resuming: bool,
+    pub(crate) is_resuming: bool,
 }
 
 impl Watcher {
@@ -65,7 +65,7 @@ impl Watcher {
     }
 
     /// Chooses the start of the next connection: usually the last id, and sometimes as a new client.
-    pub(super) fn start(&mut self, truth: &Truth, partitions: u32, is_calm: bool) -> Start {
+    pub(crate) fn start(&mut self, truth: &Truth, partitions: u32, is_calm: bool) -> Start {
         let after = |id: &Bytes| Start::After(Id::parse(id).expect("the store has issued it"));
         self.is_resuming = self.last_id.is_some() && (is_calm || self.rng.chance(900));
         if let Some(id) = self.last_id.as_ref().filter(|_| self.is_resuming) {
@@ -86,7 +86,7 @@ impl Watcher {
         }
     }
 
-    pub(super) fn receive(&mut self, event: &watch::Event, truth: &Truth) -> Result<(), String> {
+    pub(crate) fn receive(&mut self, event: &watch::Event, truth: &Truth) -> Result<(), String> {
         self.last_id = Some(event.id.clone());
         match &event.kind {
             EventKind::Reset(_) => (self.view, self.is_in_reset, self.expects_reset) = (BTreeMap::new(), true, false),
@@ -134,7 +134,7 @@ impl Watcher {
     }
 
     /// Returns a name whose latest state this watcher does not have.
-    pub(super) fn outdated<'a>(&self, truth: &'a Truth) -> Option<&'a Name> {
+    pub(crate) fn outdated<'a>(&self, truth: &'a Truth) -> Option<&'a Name> {
         let mut selected = truth.latest().filter(|(name, _)| self.filter.matches(name));
         let is_current = |name, (since, content): &Revision| match self.view.get(name) {
             _ if self.is_in_reset || self.expects_reset => false,

@@ -10,10 +10,10 @@ use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{KEYSPACE_LEVEL, Read, Request, Response};
 use annulus_core::recovery::JUMP;
 
-use super::sessions::{FeedKey, Purpose, Session, Streams};
 use crate::calls::Caller;
 use crate::environment::Environment;
 use crate::events::{Event, NodeEvent, OpenStream, StreamEvent, StreamResponse};
+use crate::keyspaces::sessions::{FeedKey, Purpose, Session, Streams};
 use crate::node::Member;
 use crate::router::Submission;
 

@@ -4,13 +4,13 @@ use annulus_core::id::GroupId;
 use annulus_core::partition::Partition;
 use annulus_core::partition::txn::Name;
 
-use super::TxnId;
-use super::checks::{self, KnownBy};
-use super::txn_client::Order;
+use crate::clients::txn_client::Order;
 use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
 use crate::names::members_index;
 use crate::node::Member;
+use crate::txns::TxnId;
+use crate::txns::checks::{self, KnownBy};
 use crate::world::World;
 
 /// Maximum number of open transactions in a failure message.

@@ -7,12 +7,12 @@ use annulus_core::partition::txn::{Action, Check, Condition, Name};
 use annulus_core::partition::{self, Key};
 use annulus_core::txn::Transaction;
 
-use super::record::{Record, Txn};
-use super::{Account, AccountId, Reported, TxnId, account_key, baton_key};
 use crate::history::{Change, History, value_of};
 use crate::names::key_name;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
+use crate::txns::record::{Record, Txn};
+use crate::txns::{Account, AccountId, Reported, TxnId, account_key, baton_key};
 
 /// Maximum TTL of a key that a transaction writes.
 const LONGEST_TTL_MS: u64 = 1500;

@@ -8,13 +8,13 @@ use annulus_core::id::{GroupId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::watch::{self, Bookmark, Call, Feed, Next, Watch};
 
-use super::Plan;
-use super::sessions::{Purpose, Serving, Session};
 use crate::calls::Caller;
 use crate::environment::Environment;
 use crate::events::{Event, NodeEvent, ServingEvent, WatcherEvent};
 use crate::node::Member;
 use crate::router::Submission;
+use crate::watches::Plan;
+use crate::watches::sessions::{Purpose, Serving, Session};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_US: u64 = 50_000;

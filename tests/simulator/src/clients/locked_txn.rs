@@ -4,8 +4,8 @@ use annulus_core::partition::txn::{Action, Check, Condition, Done, LockHeld, Nam
 use annulus_core::partition::{self, Change, Fence};
 use annulus_core::txn::{Answer, Failure, Transaction};
 
-use super::lock_name;
 use crate::history::WriteId;
+use crate::locks::lock_name;
 use crate::names::key_name;
 use crate::rng::Rng;
 

@@ -6,8 +6,8 @@ use annulus_core::partition::Scan;
 use annulus_core::partition::moment::{Moment, Read, RecordsQuery, Request, Response};
 use bytes::Bytes;
 
-use super::{Content, Keys};
 use crate::error::RunError;
+use crate::moments::{Content, Keys};
 
 /// The kind of request for the pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

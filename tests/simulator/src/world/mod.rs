@@ -10,6 +10,10 @@
 //!                                                                        the history is checked
 //! ```
 
+mod keyspace_connections;
+mod txn_checks;
+mod watch_connections;
+
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +27,14 @@ use sha2::{Digest, Sha256};
 
 use crate::admin::{ADMIN_CLIENT, AdminResponse};
 use crate::checks::{self, Monotone};
-use crate::client::{Client, Order, page_contents};
+use crate::clients::key_client::{Client, Order, page_contents};
+use crate::clients::keyspace_client::KeyspaceClient;
+use crate::clients::listing_client::ListingClient;
+use crate::clients::lock_client::{LockClient, Shared};
+use crate::clients::moment_checks;
+use crate::clients::moment_client::{self, MomentClient};
+use crate::clients::restore_client::RestoreClient;
+use crate::clients::txn_client::{self, TxnClient};
 use crate::damages::Damages;
 use crate::environment::{Contents, Environment, Probed};
 use crate::error::{RunError, catch_panic};
@@ -31,14 +42,10 @@ use crate::events::{ClientEvent, Event, NodeEvent, WatcherEvent};
 use crate::faults::{Counters, Fault, FaultEvent};
 use crate::history::{History, StaleRead};
 use crate::keyspaces::coverage::Coverage;
-use crate::keyspaces::keyspace_client::KeyspaceClient;
 use crate::keyspaces::record::Record as KeyspaceRecord;
-use crate::keyspaces::restore_client::RestoreClient;
 use crate::keyspaces::watcher::KeyspaceWatcher;
-use crate::locks::lock_client::{LockClient, Shared};
 use crate::locks::observations::Observations;
 use crate::locks::record::Record;
-use crate::moments::moment_client::{self, MomentClient};
 use crate::names::{CLUSTER, members_index};
 use crate::node::Member;
 use crate::operator::{Fences, Goal, Operator, Slot, View};
@@ -49,9 +56,7 @@ use crate::ring_checks::{self, Ring};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
-use crate::txns::listing_client::ListingClient;
 use crate::txns::record::{ListingCase, Record as TxnRecord};
-use crate::txns::txn_client::{self, TxnClient};
 use crate::watches::watcher::Watcher;
 use crate::{locks, moments, txns};
 
@@ -93,7 +98,7 @@ pub struct Report {
 
 /// The phases in the module's diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     Faulty,
     Settling,
     Reading,
@@ -101,46 +106,46 @@ pub(super) enum Phase {
 }
 
 /// The complete state of a run.
-pub(super) struct World {
-    pub(super) scenario: Scenario,
+pub(crate) struct World {
+    pub(crate) scenario: Scenario,
     /// The first map.
-    pub(super) first: Arc<Map>,
+    pub(crate) first: Arc<Map>,
     /// The newest map that any member has applied.
-    pub(super) map: Arc<Map>,
+    pub(crate) map: Arc<Map>,
     /// Epoch of the last map that the planner would not change.
     planned: Cell<Option<u64>>,
-    pub(super) env: Environment,
-    pub(super) members: Vec<Member>,
+    pub(crate) env: Environment,
+    pub(crate) members: Vec<Member>,
     clients: Vec<Client>,
     operators: Vec<Operator>,
     lock_clients: Vec<LockClient>,
-    pub(super) txn_clients: Vec<TxnClient>,
+    pub(crate) txn_clients: Vec<TxnClient>,
     moment_clients: Vec<MomentClient>,
     keyspace_clients: Vec<KeyspaceClient>,
     restore_clients: Vec<RestoreClient>,
     listing_clients: Vec<ListingClient>,
-    pub(super) watchers: Vec<Watcher>,
-    pub(super) keyspace_watchers: Vec<KeyspaceWatcher>,
+    pub(crate) watchers: Vec<Watcher>,
+    pub(crate) keyspace_watchers: Vec<KeyspaceWatcher>,
     /// Number of connections that watchers have opened.
-    pub(super) watch_connections: u64,
+    pub(crate) watch_connections: u64,
     fences: Fences,
-    pub(super) ring: Ring,
+    pub(crate) ring: Ring,
     history: History,
     monotone: Monotone,
     locks: Record,
     observations: Observations,
-    pub(super) txns: TxnRecord,
-    moments: moments::checks::Record,
+    pub(crate) txns: TxnRecord,
+    moments: moment_checks::Record,
     /// Deadline for all transactions to finish.
     txns_end: u64,
-    pub(super) phase: Phase,
-    pub(super) phase_ends: u64,
+    pub(crate) phase: Phase,
+    pub(crate) phase_ends: u64,
     /// Deadline for the ring to reach its goal.
     ring_ends: u64,
     /// The members that were last seen leading a group in a joint configuration.
-    pub(super) joint: BTreeSet<(usize, GroupId)>,
-    pub(super) damages: Damages,
-    pub(super) recoveries: Recoveries,
+    pub(crate) joint: BTreeSet<(usize, GroupId)>,
+    pub(crate) damages: Damages,
+    pub(crate) recoveries: Recoveries,
 }
 
 /// Runs one seed to its end.
@@ -167,7 +172,7 @@ fn desired(member: &Member, scenario: &Scenario) -> Desired {
 }
 
 /// The map that the members begin with.
-pub(super) fn first_map(scenario: &Scenario, members: &[Member]) -> Arc<Map> {
+pub(crate) fn first_map(scenario: &Scenario, members: &[Member]) -> Arc<Map> {
     let named = members[..scenario.members].iter().map(|member| {
         let Desired { id, name, zone, weight, client_address, peer_address, admin_address } = desired(member, scenario);
         let state = MemberState::Active;
@@ -184,7 +189,7 @@ pub(super) fn first_map(scenario: &Scenario, members: &[Member]) -> Arc<Map> {
 }
 
 impl World {
-    pub(super) fn new(title: std::fmt::Arguments<'_>, scenario: Scenario, mut rng: Rng) -> Self {
+    pub(crate) fn new(title: std::fmt::Arguments<'_>, scenario: Scenario, mut rng: Rng) -> Self {
         let members: Vec<Member> = (0..scenario.slots()).map(|index| Member::new(index, &scenario)).collect();
         let map = first_map(&scenario, &members);
         // The last client of each kind runs only prescribed operations.
@@ -247,7 +252,7 @@ impl World {
             locks: Record::default(),
             observations: Observations::default(),
             txns,
-            moments: moments::checks::Record::default(),
+            moments: moment_checks::Record::default(),
             txns_end: 0,
             phase: Phase::Faulty,
         }
@@ -264,7 +269,7 @@ impl World {
     }
 
     /// Ends the run and builds its report.
-    pub(super) fn report(mut self, failure: Option<RunError>) -> Report {
+    pub(crate) fn report(mut self, failure: Option<RunError>) -> Report {
         if let Some(failure) = &failure {
             self.env.trace.record(self.env.events.now(), format_args!("BROKEN: {failure}"));
         }
@@ -283,7 +288,7 @@ impl World {
     }
 
     /// Starts the members, and schedules the first client, fault and check events.
-    pub(super) fn initialize(&mut self) -> Result<(), RunError> {
+    pub(crate) fn initialize(&mut self) -> Result<(), RunError> {
         for member in 0..self.members.len() {
             self.start(member)?;
         }
@@ -321,18 +326,18 @@ impl World {
     }
 
     /// Checks the histories of keys, locks, transactions and moments.
-    pub(super) fn check_history(&mut self) -> Result<(), RunError> {
+    pub(crate) fn check_history(&mut self) -> Result<(), RunError> {
         let found = locks::checks::places_found_again(&self.locks, &self.observations);
         self.env.counters.add(Fault::PlaceFoundAgain, found);
         let versions = checks::check_history(&self.history, self.scenario.keys)?;
         locks::checks::check(&self.locks, &self.observations, &self.history, &versions, &self.map)?;
         txns::checks::check(&self.txns)?;
         txns::checks::check_keys(&self.txns, &versions)?;
-        moments::checks::check(&self.moments, &self.scenario, &mut self.history, &mut self.txns)
+        moment_checks::check(&self.moments, &self.scenario, &mut self.history, &mut self.txns)
     }
 
     /// Handles one event. Returns whether the run is over.
-    pub(super) fn handle(&mut self, event: Event) -> Result<bool, RunError> {
+    pub(crate) fn handle(&mut self, event: Event) -> Result<bool, RunError> {
         match event {
             Event::Node { member, life, what } => self.node_event(member, life, what)?,
             Event::Client { client: ADMIN_CLIENT, what } => {
@@ -453,7 +458,7 @@ impl World {
     }
 
     /// The number of the first client that uses transactions.
-    pub(super) fn first_txn_client(&self) -> usize {
+    pub(crate) fn first_txn_client(&self) -> usize {
         self.clients.len() + self.operators.len() + self.lock_clients.len()
     }
 
@@ -506,7 +511,7 @@ impl World {
     }
 
     /// Returns why the ring has not settled.
-    pub(super) fn unsettled(&self) -> Option<String> {
+    pub(crate) fn unsettled(&self) -> Option<String> {
         let unsettled = ring_checks::unsettled(&self.members, &self.map);
         if unsettled.is_some() || self.planned.get() == Some(self.map.epoch) {
             return unsettled;

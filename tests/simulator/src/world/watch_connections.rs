@@ -6,10 +6,10 @@ use annulus_core::changes::Change;
 use annulus_core::replica::Replica;
 use annulus_core::watch::{self, EventKind};
 
-use super::watcher::Violation;
 use crate::events::{Event, NodeEvent, ServingEvent, WatcherEvent};
 use crate::faults::Fault;
 use crate::names::members_index;
+use crate::watches::watcher::Violation;
 use crate::world::{Phase, World};
 
 /// Time for which a watcher keeps a connection after the last fault. It is enough for a reset.

@@ -20,8 +20,6 @@ use annulus_core::txn::{
     Answer, Coordinator, DeferredCloses, Failure, GroupRequest, Recoveries, Recovery, Seen, Snapshot, Transaction,
 };
 
-use super::agents::{Agent, AgentResult, Client, Kind, Progress, TxnRunner};
-use super::plan::Plan;
 use crate::calls::Caller;
 use crate::environment::Environment;
 use crate::events::{ClientEvent, Event, NodeEvent, RunnerEvent, TxnRequest};
@@ -29,6 +27,8 @@ use crate::faults::Fault;
 use crate::network::Delivery;
 use crate::node::{Member, Process};
 use crate::router::Submission;
+use crate::txns::agents::{Agent, AgentResult, Client, Kind, Progress, TxnRunner};
+use crate::txns::plan::Plan;
 
 /// Probability that a snapshot read holds its keys, per mille.
 const HOLDS: u32 = 100;

@@ -15,14 +15,14 @@ use annulus_core::partition::{Consistency, Item};
 use annulus_core::time::Instant;
 use bytes::Bytes;
 
-use super::pages;
-use super::record::ListingCase;
-use super::txn_client::Shared;
-use super::violation::Violation;
+use crate::clients::txn_client::Shared;
 use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
 use crate::names::members_index;
 use crate::network::Delivery;
 use crate::rng::Rng;
+use crate::txns::pages;
+use crate::txns::record::ListingCase;
+use crate::txns::violation::Violation;
 
 const TIMEOUT_MS: u32 = 1500;
 /// Sets of prefixes that a caller may see.

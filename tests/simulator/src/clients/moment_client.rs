@@ -16,14 +16,14 @@ use annulus_core::map::Map;
 use annulus_core::moment::{Coordinator, Failure, Parameters, Requests};
 use annulus_core::partition::moment::{Command, MOMENT_LEVEL, Moment, Request, Response};
 
-use super::Keys;
-use super::calls::{Calls, Timing};
-use super::checks::{Record, Seen};
-use super::reading::{Method, Reading};
-use super::violation::Violation;
+use crate::clients::calls::{Calls, Timing};
+use crate::clients::moment_checks::{Record, Seen};
+use crate::clients::moment_reading::{Method, Reading};
 use crate::environment::Environment;
 use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
+use crate::moments::Keys;
+use crate::moments::violation::Violation;
 use crate::rng::Rng;
 
 /// Number of moments that a client keeps.

@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use annulus_core::id::MomentId;
 use annulus_core::partition::{Item, Key};
 
-use super::violation::Violation;
-use super::{Counts, Keys};
-use crate::client::seen;
+use crate::clients::key_client::seen;
 use crate::error::RunError;
 use crate::history::{History, Read};
+use crate::moments::violation::Violation;
+use crate::moments::{Counts, Keys};
 use crate::names::key_name;
 use crate::scenario::Scenario;
 use crate::txns::record::{AccountRead, Record as TxnRecord};

@@ -15,11 +15,8 @@ use annulus_core::partition::txn::{Action, Done, Name};
 use annulus_core::partition::{Consistency, Item, Outcome};
 use annulus_core::txn::{Answer, Failure, Transaction};
 
-use super::generate::{GeneratedTxn, Generator, Known, KnownState, Target, sample};
-use super::record::{AccountRead, Record};
-use super::violation::Violation;
-use super::{Account, AccountId, Reported, TxnId, account_key, baton_key};
-use crate::client::seen;
+use crate::clients::key_client::seen;
+use crate::clients::random_txns::{GeneratedTxn, Generator, Known, KnownState, Target, sample};
 use crate::environment::Environment;
 use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
@@ -29,6 +26,9 @@ use crate::names::{key_name, members_index};
 use crate::requester::{RequestOptions, Requester, TxnOptions, WorldView};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
+use crate::txns::record::{AccountRead, Record};
+use crate::txns::violation::Violation;
+use crate::txns::{Account, AccountId, Reported, TxnId, account_key, baton_key};
 
 /// Time for which a client retries an operation.
 const RETRY_FOR_US: u64 = 6_000_000;

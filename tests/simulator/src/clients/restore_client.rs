@@ -17,14 +17,14 @@ use annulus_core::partition::restore::VERSION_GAP;
 use annulus_types::keyspace_record::{Entry, Row, Summary};
 use bytes::Bytes;
 
-use super::Plan;
-use super::backups::{Backup, Rows};
-use super::coverage::Case;
-use super::record::{Call, Record};
-use super::violation::{Violation, same};
+use crate::clients::calls::{Calls, Timing};
 use crate::environment::Environment;
 use crate::events::{ClientEvent, Event};
-use crate::moments::calls::{Calls, Timing};
+use crate::keyspaces::Plan;
+use crate::keyspaces::backups::{Backup, Rows};
+use crate::keyspaces::coverage::Case;
+use crate::keyspaces::record::{Call, Record};
+use crate::keyspaces::violation::{Violation, same};
 use crate::rng::Rng;
 
 const TIMEOUT_US: u64 = 300_000;

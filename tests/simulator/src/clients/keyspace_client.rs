@@ -6,12 +6,12 @@ use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{Command, KEYSPACE_LEVEL, Name, Read, Request, Txn};
 
-use super::coverage::Case;
-use super::generate::Generator;
-use super::record::Call;
-use super::violation::Violation;
 use crate::environment::Environment;
 use crate::events::{ClientEvent, Event};
+use crate::keyspaces::coverage::Case;
+use crate::keyspaces::generate::Generator;
+use crate::keyspaces::record::Call;
+use crate::keyspaces::violation::Violation;
 use crate::names::members_index;
 use crate::requester::{Attempt, RequestOptions, Requester, WorldView};
 use crate::rng::Rng;

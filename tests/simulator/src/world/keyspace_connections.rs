@@ -1,7 +1,7 @@
 //! Opens and breaks the connections of the watchers of keyspaces, and passes their requests and responses.
 
-use super::violation::Violation;
 use crate::events::{Event, NodeEvent, OpenStream, StreamEvent, StreamResponse};
+use crate::keyspaces::violation::Violation;
 use crate::names::{member_id, members_index};
 use crate::world::{Phase, World};
 
