@@ -57,8 +57,8 @@ pub struct LaneThreads {
     flow: FlowControl<LaneSpace, RequestId>,
     inbox: Vec<InboxMessage>,
     is_tick_due: bool,
-    /// Replies to requests that have not reached the lane.
-    rejections: Vec<(RequestId, Reply)>,
+    /// Replies to requests that were no input of a round: rejections and gets.
+    direct_replies: Vec<(RequestId, Reply)>,
     events: Vec<LaneEvent>,
     wal_queue: VecDeque<WalCommand>,
     wal_work: Option<WalWork>,
@@ -139,7 +139,7 @@ impl LaneThreads {
             identity,
             inbox: Vec::new(),
             is_tick_due: false,
-            rejections: Vec::new(),
+            direct_replies: Vec::new(),
             events: Vec::new(),
             wal_queue: VecDeque::new(),
             wal_work: None,
@@ -164,7 +164,7 @@ impl LaneThreads {
             Input::Tick => self.is_tick_due = true,
             Input::Request(request) if !self.flow.queued().add_request(&request.operation) => {
                 self.counters.add(Fault::WriteQueueFull, 1);
-                self.rejections.push((request.id, Reply::Refused(Refusal::Busy)));
+                self.direct_replies.push((request.id, Reply::Refused(Refusal::Busy)));
             }
             Input::Peer { message, .. } if !self.flow.queued().add_message(message) => {
                 self.counters.add(Fault::AppendQueueFull, 1)
@@ -187,7 +187,7 @@ impl LaneThreads {
     pub fn schedule_round(&mut self) -> bool {
         let has_work = self.flow.takes_inputs() && !self.inbox.is_empty()
             || !self.events.is_empty()
-            || !self.rejections.is_empty()
+            || !self.direct_replies.is_empty()
             || self.wakes_own_thread()
             || self.flow.needs_round(&self.lane);
         has_work && !std::mem::replace(&mut self.round_scheduled, true)
@@ -248,6 +248,10 @@ impl LaneThreads {
     pub fn round(&mut self, now: Instant) -> Result<Output, Error> {
         self.round_scheduled = false;
         self.rounds += 1;
+        // In the server, a get waits for a round if a tick is due, or if another thread has locked the lane.
+        if !self.is_tick_due && self.rounds.is_multiple_of(2) {
+            self.serve_gets(now);
+        }
         let (takes, is_own_thread) = (self.flow.takes_inputs(), self.wakes_own_thread());
         let inputs = if takes { std::mem::take(&mut self.inbox) } else { Vec::new() };
         let drained_at = self.drained_at;
@@ -284,6 +288,16 @@ impl LaneThreads {
         Ok(output)
     }
 
+    /// Serves the gets that need no round. They overtake all inputs and disk events that have arrived since the last round.
+    fn serve_gets(&mut self, now: Instant) {
+        self.inbox.retain(|message| {
+            let InboxMessage::Input(Input::Request(request)) = message else { return true };
+            let Some(reply) = self.flow.get(now, &self.lane, request.group, &request.operation) else { return true };
+            self.direct_replies.push((request.id, reply));
+            false
+        });
+    }
+
     fn input(&mut self, now: Instant, message: InboxMessage) -> Result<(), Error> {
         match message {
             InboxMessage::Input(Input::Request(Request { id, group, deadline, operation })) => {
@@ -316,7 +330,7 @@ impl LaneThreads {
                 self.lane.step(now, Input::Request(Request { id, group, deadline, operation }))?;
             }
             Admission::Message { from, message } => self.lane.step(now, Input::Peer { from, message })?,
-            Admission::Rejected(id, refusal) => self.rejections.push((id, Reply::Refused(refusal))),
+            Admission::Rejected(id, refusal) => self.direct_replies.push((id, Reply::Refused(refusal))),
         }
         Ok(())
     }
@@ -368,7 +382,7 @@ impl LaneThreads {
     /// Finishes a round and returns its output. Also used for the first round, which has no inputs.
     pub fn end_round(&mut self, now: Instant) -> Result<Output, Error> {
         let mut output = self.flow.take_output(now, &mut self.lane)?;
-        output.replies.append(&mut self.rejections);
+        output.replies.append(&mut self.direct_replies);
         if self.lane.sends_snapshots_in(now).is_some() {
             output.sends.extend(self.lane.send_snapshots(now)?);
         }
