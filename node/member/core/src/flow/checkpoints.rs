@@ -53,10 +53,13 @@ pub trait CheckpointSpace {
     fn has_space(&mut self, state: &Self::State) -> bool;
 }
 
+/// An overlay takes log entries up to this multiple of its limit.
+pub(super) const ENTRIES_FACTOR: usize = 2;
+
 /// The state of a lane's disk, by which inputs are admitted.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DiskLoad {
-    /// Size of the active overlay while a checkpoint runs.
+    /// Size of the active overlay while a checkpoint runs or is due.
     pub(super) overlay_bytes: Option<usize>,
     /// Whether the lane accepts writes again only after that checkpoint.
     pub(super) pauses_writes: bool,
@@ -147,7 +150,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
     }
 
     /// Returns the pressure of an overlay that fills during a checkpoint. Snapshots wait from three quarters of the limit. Writes are
-    /// rejected at the limit, and log entries at twice the limit.
+    /// rejected at the limit, and log entries at twice the limit. During a checkpoint, `intake` delays both before the lane sees them.
     pub(super) fn pressure(&self, state: &D::State) -> Pressure {
         let (bytes, limit) = (state.overlay_bytes(), self.limits.overlay_bytes);
         let load = match self.stage {
@@ -160,7 +163,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             Pressure::None
         } else if load < limit {
             Pressure::HoldSnapshots
-        } else if bytes < 2 * limit {
+        } else if bytes < ENTRIES_FACTOR * limit {
             Pressure::RefuseWrites
         } else {
             Pressure::RefuseEntries

@@ -29,7 +29,7 @@ use annulus_types::id::{GroupId, MemberId};
 
 use crate::bugs::{Bug, planted, tunable};
 use crate::flow::budgets::Budgets;
-use crate::flow::checkpoints::DiskLoad;
+use crate::flow::checkpoints::{DiskLoad, ENTRIES_FACTOR};
 use crate::flow::payload::{self, fits};
 use crate::flow::queued::Queued;
 use crate::lane::{Lane, Operation, Refusal};
@@ -234,9 +234,10 @@ impl<R: Copy> Intake<R> {
         fits(self.undurable_bytes, bytes, self.budgets.undurable) && !self.waits_for_checkpoint(disk)
     }
 
-    /// Whether a checkpoint runs, and the overlay or the WAL segment after it is full. Unapplied entries will be part of that overlay.
+    /// Whether a checkpoint runs or is due, and the overlay or the WAL segment after it is full.
+    /// Unapplied entries will be part of that overlay.
     fn waits_for_checkpoint(&self, disk: DiskLoad) -> bool {
-        let most = 2 * self.overlay_max_bytes;
+        let most = ENTRIES_FACTOR * self.overlay_max_bytes;
         disk.overlay_bytes.is_some_and(|bytes| {
             bytes >= most || bytes + self.unapplied_bytes >= most.max(self.budgets.unapplied) || disk.is_segment_full
         })

@@ -10,6 +10,7 @@
 //! ```
 //!
 //! The server and the simulator make these calls in this order. `intake` and `checkpoints` have the rules and their invariants.
+//! `lane/mod.rs` says which inputs each level of pressure rejects.
 //!
 //! # Invariants
 //!

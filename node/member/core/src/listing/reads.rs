@@ -1,5 +1,5 @@
-//! Records the reads of one attempt, and decides whether its page can have a part of a transaction. `replica/recent_txns.rs` is
-//! the side of the leaders.
+//! Records the reads of one attempt, and decides whether its page can have a part of a transaction.
+//! `replica/requests/txns/recent.rs` is the side of the leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! A leader's view of its followers: its lease, their disks and their damage. It decides when another replica must lead.
+//! A leader's view of its followers: its lease, their disks and their damage. It decides when a follower is the better leader.
 //!
-//! [`election`] is the side of a follower.
+//! [`election`] is the side of a follower. A leader also resigns if `reconfiguration` removes it, or if `checks` finds it damaged.
 
 mod disk_space;
 pub mod election;

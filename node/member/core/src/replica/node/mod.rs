@@ -280,7 +280,7 @@ impl Node {
         self.raw.raft.become_follower(term, raft::INVALID_ID);
     }
 
-    /// Starts a leadership transfer. The caller must have given up the lease.
+    /// Starts a leadership transfer. Call it through `Leadership::transfer`, which gives up the lease first.
     pub fn transfer(&mut self, to: MemberId) {
         self.raw.transfer_leader(to.get());
         self.reseed();
