@@ -260,6 +260,8 @@ impl Member {
         for number in 0..scenario.lanes {
             let mark = identity.get().marks[number as usize];
             let opened = storage::open_lane(&disk, number, mark, &options)?;
+            let durable = identity.get().marks[number as usize].map_or(0, |mark| mark.sequence);
+            assert!(opened.mark.sequence >= durable, "a lane has started without the durable record {durable}");
             identity.set_mark(number, opened.mark)?;
             let mut lane = Lane::recover(settings.clone(), opened.state, opened.replay, now)?;
             lane.limit_history(scenario.watches.history_bytes);

@@ -49,18 +49,6 @@ pub enum Violation {
     History(String),
 }
 
-/// Checks that no earlier leader can still serve reads when `term` gets its leader. The histories of the clients show
-/// this fault only if a write and a read both fall into the overlap.
-pub fn check_leases(members: &[Member], group: GroupId, term: u64, now: u64) -> Result<(), Violation> {
-    let is_stale = |member: &&Member| {
-        member.replica(group).is_some_and(|replica| replica.term() < term && replica.may_read(member.clock_at(now)))
-    };
-    match members.iter().find(is_stale) {
-        Some(stale) => Err(Violation::LeaseOutlivesTerm { group, term, member: stale.index }),
-        None => Ok(()),
-    }
-}
-
 /// The maps, leaders and configurations observed so far.
 #[derive(Debug, Default)]
 pub struct Ring {
@@ -93,6 +81,20 @@ impl Ring {
     pub fn lead(&mut self, group: GroupId, term: u64, member: usize) -> Result<(), Violation> {
         let first = *self.leaders.entry((group, term)).or_insert(member);
         if first == member { Ok(()) } else { Err(Violation::TwoLeaders(first, member, group, term)) }
+    }
+
+    /// Checks that a member can't serve reads once a later term has a leader. The histories of the clients show this
+    /// fault only if a write and a read both fall into the overlap.
+    pub fn check_leases(&self, member: &Member, map: &Map, now: u64) -> Result<(), Violation> {
+        for replica in map.groups().filter_map(|group| member.replica(group)).filter(|replica| replica.leads()) {
+            let group = replica.group();
+            if let Some((&(_, term), _)) = self.leaders.range((group, replica.term() + 1)..=(group, u64::MAX)).next()
+                && replica.may_read(member.clock_at(now))
+            {
+                return Err(Violation::LeaseOutlivesTerm { group, term, member: member.index });
+            }
+        }
+        Ok(())
     }
 
     /// Forgets the voters of all groups, because a recovery has replaced them.

@@ -404,6 +404,7 @@ impl World {
         }
         if is_round {
             self.check_damage(index)?;
+            self.ring.check_leases(&self.members[index], &self.map, now)?;
         }
         self.end_if_too_old(index);
         self.silence_in_joint(index);
@@ -484,7 +485,8 @@ impl World {
         let elected = std::mem::take(&mut self.env.elected);
         for (group, term, member) in &elected {
             self.ring.lead(*group, *term, *member)?;
-            ring_checks::check_leases(&self.members, *group, *term, self.env.events.now())?;
+            let now = self.env.events.now();
+            self.members.iter().try_for_each(|member| self.ring.check_leases(member, &self.map, now))?;
         }
         if !elected.is_empty() && self.phase == Phase::Faulty {
             self.crash_after_election();
