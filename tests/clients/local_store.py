@@ -103,6 +103,11 @@ class Member:
             process.wait()
         self.proxy.refuse()
 
+    def format_level(self) -> int:
+        """A new store starts at 0, and rises to the level of its members in one step."""
+        response = send(self.admin_port, "GET", "/admin/v1/plan")
+        return int(response.json()["format_level"]) if response else 0
+
     def status(self) -> Any:
         def fetch() -> Response | None:
             assert self._process and self._process.poll() is None, f"{self.name} has exited:\n{self.log.read_text()[-2000:]}"
@@ -160,8 +165,7 @@ class Store:
         assert response.status < 300, response
         self.until_available()
         # Moments and watches are available when the members have agreed on their format level.
-        moment = self.request("POST", "/v1/moments", {}).json()
-        self.request("DELETE", f"/v1/moments/{moment['id']}")
+        until("the format level has risen", lambda: all(member.format_level() > 0 for member in self.members))
 
     def erase(self) -> None:
         """Kills all members, and deletes their data."""
