@@ -181,7 +181,7 @@ impl Checks {
             self.propose(node, records, now, check::Command::Request);
         }
         // If the leadership has returned, the other replicas were rejected too. The check needs a leader that stays.
-        if let Some(successor) = leadership.successor(node).filter(|successor| *successor != follower && !was_suspect) {
+        if let Some(successor) = leadership.other_sender(node, follower).filter(|_| !was_suspect) {
             leadership.transfer(node, successor);
         }
     }

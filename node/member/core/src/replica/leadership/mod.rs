@@ -185,6 +185,18 @@ impl Leadership {
         })
     }
 
+    /// Picks a leader that can send the snapshot that `follower` has rejected from this one. The voter that a move
+    /// removes is the last choice: the move itself may wait for that snapshot.
+    pub fn other_sender(&self, node: &Node, follower: MemberId) -> Option<MemberId> {
+        let is_able = |id: &MemberId| {
+            *id != node.member()
+                && node.conf_state().voters.contains(&id.get())
+                && !self.declining.contains(id)
+                && self.has_caught_up(node, *id)
+        };
+        self.successor(node).into_iter().chain(self.leaving.filter(is_able)).find(|id| *id != follower)
+    }
+
     /// Returns the responsive voter with the longest log, which is the only one that is sure to win an election.
     pub fn longest_log(&self, node: &Node) -> Option<MemberId> {
         let others = node.voters().filter(|id| *id != node.member());
