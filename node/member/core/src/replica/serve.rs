@@ -65,7 +65,8 @@ impl Replica {
     /// After an error, the request has had no effect and has no reply.
     fn handle_request(&mut self, cx: &mut Context, caller: Caller, operation: Operation) -> Result<(), Error> {
         let Self { node, records, leadership, requests, .. } = self;
-        match requests.admit(cx, node, records, leadership, &operation, self.map_leader.commands_waiting())? {
+        let request = Waiting { caller, content: &operation };
+        match requests.admit(cx, node, records, leadership, request, self.map_leader.commands_waiting())? {
             Admission::Serve if operation.is_write() => self.serve_write(cx, caller, operation)?,
             Admission::Serve => self.serve_read(cx, caller, operation)?,
             Admission::Reply(reply) => cx.round.reply(caller.request, reply),
@@ -182,7 +183,7 @@ impl Replica {
 
     fn serve_confirmed_reads(&mut self, cx: &mut Context) -> Result<(), Error> {
         for Waiting { caller, content: operation } in self.requests.advance_reads(&mut self.node) {
-            if let Some(resource) = self.requests.txns().blocker_of(&self.records, &operation) {
+            if let Some(resource) = self.requests.txns_mut().blocker_of(&self.node, &self.records, caller, &operation) {
                 self.requests.txns_mut().block(caller, operation, resource, cx.round);
                 continue;
             }

@@ -4,7 +4,7 @@ use annulus_types::id::MomentId;
 use annulus_types::key::Key;
 use bytes::Bytes;
 
-use crate::changes::{Change, CurrentQuery, Position, Rest};
+use crate::changes::{Change, CurrentQuery, Filter, Name, Position, Rest, Space};
 use crate::partition::command::{Item, Many, Outcome, Page, Scan, Write};
 use crate::partition::machine::Partition;
 use crate::partition::moment::{Moment, RecordsQuery};
@@ -126,7 +126,12 @@ impl Partition {
 
     /// Returns a key with this prefix whose reads are blocked.
     pub fn hides_any(&self, prefix: &[u8]) -> Option<Resource> {
-        self.txns.holds().hides_any(prefix)
+        self.txns.holds().hides_any(u64::MAX, |key| key.starts_with(prefix))
+    }
+
+    /// Returns a selected key whose reads are blocked by a transaction that was prepared up to `until_ms`.
+    pub fn hides_selected(&self, filter: &Filter, until_ms: u64) -> Option<Resource> {
+        self.txns.holds().hides_any(until_ms, |key| filter.matches(&Name { space: Space::Keys, bytes: key.clone() }))
     }
 
     /// Returns the transaction that blocks writes to `key`.

@@ -243,16 +243,17 @@ impl Holds {
         holders.iter().map(|(id, _)| id).filter(is_older).map(move |id| (id, resource.clone()))
     }
 
-    /// Returns an exclusively held key with this prefix.
-    pub fn hides_any(&self, prefix: &[u8]) -> Option<Resource> {
+    /// Returns a selected key whose reads are blocked by a transaction that was prepared up to `until_ms`.
+    pub fn hides_any(&self, until_ms: u64, selects: impl Fn(&Bytes) -> bool) -> Option<Resource> {
         if planted(Bug::ReadPastIntent) {
             return None;
         }
         let is_hidden = |(resource, exclusive): &&(Resource, bool)| match resource {
-            Resource::Key(key) => *exclusive && key.starts_with(prefix),
+            Resource::Key(key) => *exclusive && selects(key),
             Resource::Lock(_) | Resource::Fence(_) => false,
         };
-        let hidden = self.open.values().find_map(|open| open.resources.iter().find(is_hidden));
+        let mut earlier = self.open.values().filter(|open| open.since_ms <= until_ms);
+        let hidden = earlier.find_map(|open| open.resources.iter().find(is_hidden));
         hidden.map(|(resource, _)| resource.clone())
     }
 

@@ -102,9 +102,10 @@ impl Requests {
         node: &Node,
         records: &Records,
         leadership: &Leadership,
-        operation: &Operation,
+        request: Waiting<&Operation>,
         waiting_elsewhere: usize,
     ) -> Result<Admission, Error> {
+        let Waiting { caller, content: operation } = request;
         if let Some(admission) = admission::decide(cx, node, records, leadership, operation)? {
             Ok(admission)
         } else if self.is_full(operation, waiting_elsewhere) {
@@ -112,7 +113,7 @@ impl Requests {
         } else if self.write_pause.delays(cx.now, operation) {
             Ok(Admission::WaitForPause)
         } else if let Some(partition) = records.partition() {
-            self.txns.admit(cx, node, partition, operation, || leadership.may_read(node, cx.now))
+            self.txns.admit(cx, node, partition, caller, operation, || leadership.may_read(node, cx.now))
         } else {
             Ok(Admission::Serve)
         }

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use annulus_types::id::RequestId;
 use annulus_types::key::Key;
 
-use crate::changes::{self, Space};
 use crate::partition::Partition;
 use crate::partition::txn::{Blocker, Command, Outcome, Prepare, Resource};
 use crate::replica::requests::txns::proposed_holds::ProposedHolds;
@@ -33,7 +32,8 @@ pub enum Conflict {
 }
 
 impl Conflict {
-    fn until_free(resource: Option<Resource>) -> Self {
+    /// Blocked if there is a key or lock to wait for.
+    pub fn until_free(resource: Option<Resource>) -> Self {
         resource.map_or(Self::Free, Self::Blocked)
     }
 }
@@ -58,13 +58,6 @@ pub fn conflict_of(partition: &Partition, proposed: &ProposedHolds, operation: &
             let is_pause = scan.txns.is_some_and(|query| query.pause_us > 0);
             let proposed = || if is_pause { proposed.writes_under(&scan.prefix) } else { None };
             Conflict::until_free(partition.hides_any(&scan.prefix).or_else(proposed))
-        }
-        // A reset shows a single key as a get does. Under a prefix, transactions may never pause, so it does not wait there.
-        Operation::Watch(changes::Request::Current(query)) => {
-            let exact = query.filter.selectors().iter().filter(|one| one.is_exact && one.name.space == Space::Keys);
-            let mut keys = exact.filter_map(|one| Key::new(one.name.bytes.clone()).ok());
-            let hidden = keys.find(|key| partition.hides(key).is_some());
-            Conflict::until_free(hidden.map(|key| Resource::Key(key.bytes().clone())))
         }
         Operation::Txn(Command::Alone(alone)) => {
             let held = partition.blocks_part(&alone.part, 0).or_else(|| proposed.blocker_of(&alone.part, 0));

@@ -6,10 +6,12 @@ mod blocked;
 pub mod finish_queue;
 mod proposed_holds;
 mod recent;
+mod reset_waits;
 mod scan_pauses;
 
 use annulus_types::id::RequestId;
 
+use crate::changes;
 use crate::partition::{Command, Partition, Rules, Scan, TxnReport, txn};
 use crate::phases::Hold;
 use crate::replica::error::Error;
@@ -21,6 +23,7 @@ use crate::replica::requests::txns::blocked::{BlockedRequests, Conflict, conflic
 use crate::replica::requests::txns::finish_queue::{FinishQueue, Share};
 use crate::replica::requests::txns::proposed_holds::ProposedHolds;
 use crate::replica::requests::txns::recent::RecentTxns;
+use crate::replica::requests::txns::reset_waits::ResetWaits;
 use crate::replica::requests::txns::scan_pauses::ScanPauses;
 use crate::replica::round::{Context, Round};
 use crate::replica::waiting::{Caller, Waiting};
@@ -47,6 +50,7 @@ pub struct Transactions {
     recent: RecentTxns,
     /// Pauses that listings have requested.
     scan_pauses: ScanPauses,
+    reset_waits: ResetWaits,
 }
 
 /// Requests that transactions block.
@@ -57,6 +61,7 @@ impl Transactions {
         cx: &Context,
         node: &Node,
         partition: &Partition,
+        caller: Caller,
         operation: &Operation,
         may_read: impl Fn() -> bool,
     ) -> Result<Admission, Error> {
@@ -71,7 +76,7 @@ impl Transactions {
         if let Some(outcome) = self.rejected_by_pause(cx, partition, operation)? {
             return Ok(Admission::Reply(Reply::Txn(outcome)));
         }
-        let reply = match conflict_of(partition, &self.proposed_holds, operation) {
+        let reply = match self.conflict(node, partition, caller, operation) {
             Conflict::Free => return Ok(Admission::Serve),
             Conflict::Blocked(_) if self.blocked.is_full() => Reply::Refused(Refusal::Busy),
             Conflict::Blocked(resource) => return Ok(Admission::WaitForRelease(resource)),
@@ -79,6 +84,15 @@ impl Transactions {
         };
         self.finish_queue.mark_due();
         Ok(Admission::Reply(reply))
+    }
+
+    fn conflict(&mut self, node: &Node, partition: &Partition, caller: Caller, operation: &Operation) -> Conflict {
+        match operation {
+            Operation::Watch(changes::Request::Current(query)) => {
+                Conflict::until_free(self.reset_waits.blocker_of(node, partition, caller, query))
+            }
+            _ => conflict_of(partition, &self.proposed_holds, operation),
+        }
     }
 
     /// Returns the outcome if the leader can report a failed condition without a log entry. This requires a lease, and a new
@@ -138,8 +152,14 @@ impl Transactions {
     }
 
     /// Returns the key or lock that a read must wait for.
-    pub fn blocker_of(&self, records: &Records, read: &Operation) -> Option<txn::Resource> {
-        match conflict_of(records.partition()?, &self.proposed_holds, read) {
+    pub fn blocker_of(
+        &mut self,
+        node: &Node,
+        records: &Records,
+        caller: Caller,
+        read: &Operation,
+    ) -> Option<txn::Resource> {
+        match self.conflict(node, records.partition()?, caller, read) {
             Conflict::Blocked(resource) => Some(resource),
             Conflict::Free | Conflict::Yields(_) => None,
         }
@@ -189,6 +209,7 @@ impl Transactions {
 
     /// Removes the blocked requests whose deadline has passed.
     pub fn expired_blocked(&mut self, now: Instant) -> Vec<RequestId> {
+        self.reset_waits.expire(now);
         self.blocked.expired(now)
     }
 }
