@@ -31,6 +31,6 @@ mod subscribers;
 pub use feed::{Feed, FeedLimits, Published};
 pub use id::{Bookmark, Id, InvalidId, MAX_ID_CHARACTERS, id_at, id_near};
 pub use issuer::LONG_ID_CHARACTERS;
-pub use sources::Call;
+pub use sources::{Call, bookmark_keepers};
 pub use stream::{Event, EventKind, Next, ResetReason, Start, Watch};
 pub use subscribers::SubscriberId;

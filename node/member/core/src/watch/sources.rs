@@ -1,9 +1,20 @@
-//! Chooses the members that a feed or a watch reads from.
+//! Chooses the members that a feed or a watch reads from, and those that keep its bookmarks.
 
 use annulus_types::id::{GroupId, MemberId};
 
 use crate::changes::Request;
-use crate::map::Map;
+use crate::map::{Map, MemberState};
+
+/// Number of pauses before each repetition of a search in which a member gave no answer.
+const PAUSES_BEFORE_REPEATS: [u8; 4] = [5, 10, 20, 40];
+
+/// Returns the other members that can keep a bookmark of `own`, in order of preference. A member that gives up its replicas
+/// can't, because it may be removed together with `own`.
+pub fn bookmark_keepers(map: &Map, own: MemberId) -> impl Iterator<Item = MemberId> {
+    let (earlier, later) = map.members.split_at(map.members.partition_point(|member| member.id < own));
+    let others = later.iter().chain(earlier).filter(move |member| member.id != own);
+    others.filter(|member| matches!(member.state, MemberState::Joining | MemberState::Active)).map(|member| member.id)
+}
 
 /// A request that the runtime must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +35,10 @@ pub(super) struct Search {
     pub(super) forgotten_at: Option<u64>,
     /// Whether a replica has reported an unfinished restore.
     pub(super) is_restoring: bool,
+    /// Number of members that lack the requested changes or bookmark.
+    pub(super) denials: usize,
+    /// Number of earlier searches for the same thing.
+    repeats: usize,
 }
 
 impl Search {
@@ -47,5 +62,12 @@ impl Search {
     pub(super) fn fail(&mut self) -> Option<Self> {
         self.attempt += 1;
         (self.attempt >= self.candidates).then(|| std::mem::take(self))
+    }
+
+    /// Returns the repetition of this finished search, and the number of pauses before it. A member that is frozen, behind or
+    /// not yet linked may have what the others lack, and a reset costs more than a short wait.
+    pub(super) fn repeat(self) -> Option<(Self, u8)> {
+        let pauses = PAUSES_BEFORE_REPEATS.get(self.repeats).filter(|_| self.denials < self.candidates)?;
+        Some((Self { repeats: self.repeats + 1, ..Self::default() }, *pauses))
     }
 }

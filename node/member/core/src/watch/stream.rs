@@ -105,7 +105,8 @@ pub struct Watch {
     /// Empty before the first event of a watch that started without an id.
     last_id: Bytes,
     search: Search,
-    must_pause: bool,
+    /// Number of pauses before the next request.
+    pauses: u8,
 }
 
 impl Watch {
@@ -127,7 +128,7 @@ impl Watch {
             is_resumed: false,
             last_id: Bytes::new(),
             search: Search::default(),
-            must_pause: false,
+            pauses: 0,
         }
     }
 
@@ -172,7 +173,8 @@ impl Watch {
     /// Appends the events that are ready, about one batch at most. With `wants_progress`, a watch that has no other event
     /// sends a progress event if it can.
     pub fn next(&mut self, feed: &mut Feed, map: &Map, wants_progress: bool, events: &mut Vec<Event>) -> Next {
-        if std::mem::take(&mut self.must_pause) {
+        if self.pauses > 0 {
+            self.pauses -= 1;
             return Next::Pause;
         }
         self.has_reset_ids = map.level >= RESET_IDS_LEVEL;
@@ -297,9 +299,12 @@ impl Watch {
                 let bookmark = id.bookmark().and_then(|name| Bookmark::read(name, text));
                 self.resolve(feed, bookmark.as_ref());
             }
-            (Phase::Resolve(_), _) => {
-                if self.search.fail().is_some() {
-                    self.resolve(feed, None);
+            (Phase::Resolve(_), response) => {
+                self.search.denials += usize::from(response.is_some());
+                let Some(finished) = self.search.fail() else { return };
+                match finished.repeat() {
+                    Some(repeated) => (self.search, self.pauses) = repeated,
+                    None => self.resolve(feed, None),
                 }
             }
             (Phase::Reset(_), Some(Response::Current { batch, rest })) => self.send_page(feed, batch, rest, events),
@@ -311,7 +316,7 @@ impl Watch {
                     gaps.push((partition, target));
                 }
             }
-            _ => self.must_pause = true,
+            _ => self.pauses = 1,
         }
     }
 
@@ -362,14 +367,15 @@ impl Watch {
                 (self.positions[at], self.search) = (reached, Search::default());
                 return reached >= target;
             }
-            Some(Response::Forgotten { applied }) => self.search.forgotten_at = Some(applied),
+            Some(Response::Forgotten { .. }) => self.search.denials += 1,
             _ => {}
         }
         match self.search.fail() {
-            Some(Search { forgotten_at: Some(_), .. }) => {
-                self.phase = Phase::BeginReset(ResetReason::ChangesUnavailable)
-            }
-            Some(_) => self.must_pause = true,
+            Some(finished) if finished.denials > 0 => match finished.repeat() {
+                Some(repeated) => (self.search, self.pauses) = repeated,
+                None => self.phase = Phase::BeginReset(ResetReason::ChangesUnavailable),
+            },
+            Some(_) => self.pauses = 1,
             None => {}
         }
         false

@@ -17,3 +17,4 @@ mod scripts;
 mod transactions;
 mod usage;
 mod values;
+mod watch_sources;

@@ -7,7 +7,7 @@ use annulus_core::changes::{Position, WATCH_LEVEL};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::Reply;
 use annulus_core::map::Map;
-use annulus_core::watch::{Bookmark, Call, LONG_ID_CHARACTERS, id_at, id_near};
+use annulus_core::watch::{Bookmark, Call, LONG_ID_CHARACTERS, bookmark_keepers, id_at, id_near};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -29,9 +29,7 @@ pub(crate) async fn save(router: &impl Router, map: &Map, own: MemberId, bookmar
     if !save_on(router, own, bookmark).await {
         return false;
     }
-    let ids = map.members.iter().map(|member| member.id);
-    let others = ids.clone().skip_while(|id| *id != own).skip(1).chain(ids.take_while(|id| *id != own));
-    let linked = others.filter(|id| router.is_linked(*id)).take(COPIES);
+    let linked = bookmark_keepers(map, own).filter(|id| router.is_linked(*id)).take(COPIES);
     let mut saves: FuturesUnordered<_> = linked.map(|id| save_on(router, id, bookmark)).collect();
     // All requests are sent before the first reply, so a frozen member delays nothing.
     while let Some(is_saved) = saves.next().await {
