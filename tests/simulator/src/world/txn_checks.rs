@@ -57,8 +57,12 @@ impl World {
         let holder = |group: GroupId| {
             let (voters, _) = self.map.group(group).expect("a group of the map");
             // A check can find damage after the ring has settled.
-            let intact = voters.iter().find_map(|voter| partition(&self.members[members_index(*voter)], group));
-            intact.expect("the ring has settled")
+            let intact = voters.iter().filter_map(|voter| {
+                let member = &self.members[members_index(*voter)];
+                Some((member.lane(group)?.replica(group)?.applied().index, partition(member, group)?))
+            });
+            // A follower with a full overlay can be seconds behind. The next phase compares all replicas.
+            intact.max_by_key(|(applied, _)| *applied).expect("the ring has settled").1
         };
         let partitions: Vec<_> = self.partitions().map(|group| (group, holder(group))).collect();
         let known_of = |name: &Name| -> KnownBy {
