@@ -411,6 +411,7 @@ impl World {
     /// Ends all faults, except changed clock rates.
     pub(super) fn heal(&mut self) -> Result<(), RunError> {
         self.env.network.heal();
+        self.scenario.end_slow_checkpoints();
         let now = self.env.events.now();
         for index in 0..self.members.len() {
             self.restore_disk(index);
