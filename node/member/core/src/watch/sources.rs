@@ -3,7 +3,7 @@
 use annulus_types::id::{GroupId, MemberId};
 
 use crate::changes::Request;
-use crate::map::{Map, MemberState};
+use crate::map::Map;
 
 /// Number of pauses before each repetition of a search in which a member gave no answer.
 const PAUSES_BEFORE_REPEATS: [u8; 4] = [5, 10, 20, 40];
@@ -12,8 +12,7 @@ const PAUSES_BEFORE_REPEATS: [u8; 4] = [5, 10, 20, 40];
 /// can't, because it may be removed together with `own`.
 pub fn bookmark_keepers(map: &Map, own: MemberId) -> impl Iterator<Item = MemberId> {
     let (earlier, later) = map.members.split_at(map.members.partition_point(|member| member.id < own));
-    let others = later.iter().chain(earlier).filter(move |member| member.id != own);
-    others.filter(|member| matches!(member.state, MemberState::Joining | MemberState::Active)).map(|member| member.id)
+    later.iter().chain(earlier).filter(move |member| member.id != own && member.stays()).map(|member| member.id)
 }
 
 /// A request that the runtime must send.
