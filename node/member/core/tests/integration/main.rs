@@ -9,6 +9,7 @@ mod hostile;
 mod keyspace_backups;
 mod keyspace_formats;
 mod keyspace_watches;
+mod maps;
 mod old_formats;
 mod outcome_batches;
 mod ring_changes;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use annulus_core::changes::{Batch, Filter, Position, Request, Response, Selector, Space};
-use annulus_core::id::{ClusterId, MemberId, PartitionId};
-use annulus_core::map::{Map, Member, MemberState};
+use annulus_core::id::{MemberId, PartitionId};
+use annulus_core::map::MemberState;
 use annulus_core::request::{Refusal, Reply};
 use annulus_core::time::Instant;
 use annulus_core::watch::{
@@ -12,23 +12,10 @@ use annulus_core::watch::{
 };
 use bytes::Bytes;
 
-const PARTITIONS: u32 = 8;
+use crate::maps::{self, PARTITIONS};
+
 /// The log index of all replicas.
 const APPLIED: u64 = 1 << 40;
-
-fn map(members: u64) -> Map {
-    let member = |number: u64| Member {
-        id: MemberId::new(number).unwrap(),
-        name: format!("m{number}"),
-        client_address: format!("m{number}:1"),
-        peer_address: format!("m{number}:2"),
-        admin_address: format!("m{number}:3"),
-        zone: String::new(),
-        weight: 100,
-        state: MemberState::Active,
-    };
-    Map::bootstrap(ClusterId([7; 16]), PARTITIONS, 3, (1..=members).map(member).collect()).unwrap()
-}
 
 /// The behaviour of the third member. The others have restarted, and have lost the bookmark and the changes.
 #[derive(Clone, Copy)]
@@ -39,7 +26,7 @@ enum Third {
 
 /// Continues a watch at the first member. Returns its first event, and the number of pauses before it.
 fn first_event(has_bookmark: bool, third: Third) -> (EventKind, usize) {
-    let (map, now) = (map(3), Instant(0));
+    let (map, now) = (maps::with_members(3), Instant(0));
     let limits = FeedLimits { recent_bytes: 1 << 20, batch_bytes: 1 << 16, id_characters: 2000 };
     let mut feed = Feed::new(&map, map.members[0].id, limits, now);
     for partition in (0..PARTITIONS).map(PartitionId) {
@@ -94,7 +81,7 @@ fn a_reset_starts_at_once_if_all_members_have_restarted() {
 
 #[test]
 fn only_members_that_stay_keep_bookmarks() {
-    let mut map = map(6);
+    let mut map = maps::with_members(6);
     (map.members[3].state, map.members[4].state) = (MemberState::Leaving, MemberState::Draining);
     let keepers: Vec<_> = bookmark_keepers(&map, map.members[2].id).map(MemberId::get).collect();
     assert_eq!(keepers, [6, 1, 2]);

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use annulus_core::id::{ClusterId, GroupId, MemberId};
+use annulus_core::id::GroupId;
 use annulus_core::keyspace_watch::{Call, Feed, Limits, Next, Response, Stream};
-use annulus_core::map::{Map, Member, MemberState};
+use annulus_core::map::Map;
 use annulus_core::partition::keyspace::{Action, Command, End, Header, KeyRange, Name, Request, Settings, Txn};
 use annulus_core::partition::{self, Entry, Partition, Rules};
 use annulus_core::request::Reply;
 use annulus_core::state::{MemoryState, TableId};
 use annulus_core::time::Instant;
 use bytes::Bytes;
+
+use crate::maps;
 
 const TABLE: TableId = TableId { group: GroupId(1), generation: 1 };
 pub const ROOMY: Limits = Limits { recent_bytes: 1 << 20, poll_bytes: 1 << 16, batch_bytes: 1 << 16 };
@@ -51,17 +53,7 @@ impl Replica {
 
 impl Fixture {
     pub fn new(limits: Limits) -> Self {
-        let member = |number: u64| Member {
-            id: MemberId::new(number).unwrap(),
-            name: format!("member-{number}"),
-            zone: String::new(),
-            weight: 100,
-            state: MemberState::Active,
-            client_address: format!("client-{number}:1"),
-            peer_address: format!("peer-{number}:1"),
-            admin_address: format!("admin-{number}:1"),
-        };
-        let map = Map::bootstrap(ClusterId([7; 16]), 8, 3, (1..=3).map(member).collect()).unwrap();
+        let map = maps::with_members(3);
         let command = partition::Command::Keyspace(Name::DEFAULT, Command::Create(Settings::default()));
         let log = vec![Entry { clock_ms: 0, rules: Rules::Third, command }.encode()];
         let (own, leader, now) = (Replica::new(&log), Replica::new(&log), Instant(0));
