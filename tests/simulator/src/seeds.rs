@@ -11,9 +11,13 @@ pub fn from_env(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} is `{text}`; it must be a number")))
 }
 
-/// Returns the first `count` seeds that are not in `skipped`.
+/// Returns the first `count` seeds that are not in `skipped`. They start at `ANNULUS_FIRST_SEED`, or at 1.
 pub fn first(count: u64, skipped: &[u64]) -> Vec<u64> {
-    (1..).filter(|seed| !skipped.contains(seed)).take(usize::try_from(count).expect("fits in usize")).collect()
+    starting_at(from_env("ANNULUS_FIRST_SEED").unwrap_or(1), count, skipped)
+}
+
+fn starting_at(start: u64, count: u64, skipped: &[u64]) -> Vec<u64> {
+    (start..).filter(|seed| !skipped.contains(seed)).take(usize::try_from(count).expect("fits in usize")).collect()
 }
 
 /// Calls `run` for each seed, with one thread per CPU. Returns each seed with its result, in seed order.
@@ -41,12 +45,13 @@ mod tests {
     #[test]
     fn returns_one_result_per_seed_in_order() {
         let expected: Vec<(u64, u64)> = (1..=100).map(|seed| (seed, seed * 2)).collect();
-        assert_eq!(each(&first(100, &[]), |seed| seed * 2), expected);
+        assert_eq!(each(&starting_at(1, 100, &[]), |seed| seed * 2), expected);
         assert!(each(&[], |seed| seed).is_empty());
     }
 
     #[test]
     fn later_seeds_replace_the_skipped_ones() {
-        assert_eq!(first(3, &[1, 3]), [2, 4, 5]);
+        assert_eq!(starting_at(1, 3, &[1, 3]), [2, 4, 5]);
+        assert_eq!(starting_at(3, 3, &[1, 3]), [4, 5, 6]);
     }
 }

@@ -1,6 +1,7 @@
 //! The long runs of the simulator. They use the first seeds that the quick tests don't run.
 //!
 //! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20). Other tests run a share.
+//! - `ANNULUS_FIRST_SEED=5000`: skips the lower seeds (default 1).
 //! - `ANNULUS_PROFILE=Leases`: the profile for that test (default `General`).
 
 use annulus_simulator::faults::{self, Counters, Fault};
@@ -37,7 +38,9 @@ fn run_seeds<T: Send>(count: u64, profile: Profile, keep: fn(Report) -> T) -> Ve
     seeds::each(&seeds::first(count, &quick), |seed| {
         // A panic would otherwise hide its seed, and the results of all others.
         let panicked = |_| Err(format!("seed {seed} of {profile:?} has panicked"));
-        std::panic::catch_unwind(|| run_seed(seed, profile, TRACES)).unwrap_or_else(panicked).map(keep)
+        let ran = std::panic::catch_unwind(|| run_seed(seed, profile, TRACES)).unwrap_or_else(panicked);
+        // The other seeds can take an hour.
+        ran.map(keep).inspect_err(|failure| eprintln!("{failure}"))
     })
 }
 
@@ -50,10 +53,7 @@ fn assert_passes(count: u64, profile: Profile) -> Counters {
                 counters.merge(&counted);
                 answered += more;
             }
-            Err(failure) => {
-                eprintln!("{failure}");
-                failures.push(seed);
-            }
+            Err(_) => failures.push(seed),
         }
     }
     println!("{count} seeds of {profile:?}, {answered} operations answered; {counters}");
