@@ -15,8 +15,6 @@ use crate::partition::keyspace::model::{End, KeyRange, LeaseId, Position, View};
 pub const KEYSPACE_LEVEL: u16 = 12;
 /// The format level from which a keyspace can be imported.
 pub const IMPORT_LEVEL: u16 = 14;
-/// Maximum number of leases in one [`Command::KeepAlive`].
-pub const MAX_KEPT_ALIVE: usize = 1024;
 
 /// A request to the partition of a keyspace's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
