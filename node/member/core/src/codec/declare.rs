@@ -13,6 +13,20 @@ pub trait Codec<T = Self> {
     fn read(reader: &mut Reader) -> Result<T>;
 }
 
+/// An encoding with a fixed size and no invalid values. It can be read from borrowed bytes, which a [`Reader`] would have to copy.
+pub(crate) trait Fixed: Codec + Sized {
+    const BYTES: usize;
+
+    /// Removes a value from the start of `bytes`. Returns `None` if they are too short.
+    fn take(bytes: &mut &[u8]) -> Option<Self>;
+
+    fn encode(&self) -> Bytes {
+        let mut writer = Writer::with_capacity(Self::BYTES);
+        Self::write(&mut writer, self);
+        writer.finish()
+    }
+}
+
 /// An encoding of two fields that share bytes. Unlike a [`Codec`] of a pair, it can borrow them separately.
 pub(crate) trait JointCodec<A, B> {
     fn write_both(writer: &mut Writer, first: &A, second: &B);
@@ -37,6 +51,7 @@ pub(crate) trait JointCodec<A, B> {
 /// | syntax | meaning |
 /// | --- | --- |
 /// | `struct` | The fields in the declared order. Each names its [`Codec`]. |
+/// | `fixed` | A `struct` that also implements [`Fixed`], like all its fields. |
 /// | `enum` | The id byte of the first row that matches the value, then the fields of that row. |
 /// | `check` | The usual encoding. A value that fails the condition is out of range. |
 /// | `convert` | The encoding of another type, with both conversions. `None` is out of range. |
@@ -51,6 +66,17 @@ pub(crate) trait JointCodec<A, B> {
 /// example in `tests/fixtures/pinned`.
 macro_rules! encodings {
     () => {};
+    (fixed $type:ty { $($field:ident: $codec:ty),+ } $($rest:tt)*) => {
+        impl $crate::codec::Fixed for $type {
+            const BYTES: usize = 0 $(+ <$codec as $crate::codec::Fixed>::BYTES)+;
+
+            #[inline]
+            fn take(bytes: &mut &[u8]) -> Option<Self> {
+                Some(Self { $($field: <$codec as $crate::codec::Fixed>::take(bytes)?),+ })
+            }
+        }
+        encodings!(struct $type { $($field: $codec),+ } $($rest)*);
+    };
     (
         $(#[$doc:meta])*
         $visibility:vis $kind:ident $name:ident $(<$($parameter:ident: $bound:path),+>)? for $type:ty { $($body:tt)* }

@@ -21,5 +21,5 @@ mod types;
 
 pub use buffer::{Error, Reader, Result, Writer};
 pub use declare::Codec;
-pub(crate) use declare::{JointCodec, RecordFormat, encodings};
+pub(crate) use declare::{Fixed, JointCodec, RecordFormat, encodings};
 pub(crate) use types::{Copied, Except, Omitted, Present};

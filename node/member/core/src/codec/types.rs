@@ -9,7 +9,7 @@ use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::codec::buffer::{Reader, Result, Writer};
-use crate::codec::declare::{Codec, JointCodec, encodings};
+use crate::codec::declare::{Codec, Fixed, JointCodec, encodings};
 
 /// Implements [`Codec`] with the methods that have the name of the type.
 macro_rules! primitives {
@@ -29,6 +29,23 @@ macro_rules! primitives {
 }
 
 primitives!(bool, u8, u16, u32, u64);
+
+macro_rules! fixed_numbers {
+    ($($type:ident),+) => {$(
+        impl Fixed for $type {
+            const BYTES: usize = size_of::<Self>();
+
+            #[inline]
+            fn take(bytes: &mut &[u8]) -> Option<Self> {
+                let (number, rest) = bytes.split_first_chunk()?;
+                *bytes = rest;
+                Some(Self::from_le_bytes(*number))
+            }
+        }
+    )+};
+}
+
+fixed_numbers!(u32, u64, i64);
 
 encodings! {
     convert i64 { u64, |number| &number.cast_unsigned(), |number| Some(number.cast_signed()) }

@@ -14,7 +14,7 @@ use crate::partition::keyspace::model::Position;
 use crate::partition::keyspace::read::Records;
 use crate::partition::keyspace::record::{
     ATTACHED, CHANGE, CONTENT, Change, Current, DEADLINE, HEAD, LEASE, Lease, OPERATIONS, OVERHEAD_BYTES, SHORTCUT,
-    attached_key, content_key, deadline_key, has_shortcut, shortcut_key, size_of_change, take_number, tally_of,
+    attached_key, content_key, deadline_key, decode, has_shortcut, shortcut_key, size_of_change, take_number, tally_of,
 };
 use crate::partition::keyspace::summary::{Keyspace, Stage};
 use crate::partition::moment::apply::Moments;
@@ -41,7 +41,7 @@ pub(crate) fn check_keyspaces(
         assert!(keyspace.floor <= keyspace.compacted && keyspace.compacted <= keyspace.revision, "{keyspace:?}");
         let records = Records { table, id: keyspace.id };
         let mut heads = BTreeMap::new();
-        visit(records, HEAD, |key, record| Current::decode(record).map(|head| heads.insert(key.to_vec(), head)))?;
+        visit(records, HEAD, |key, record| decode::<Current>(record).map(|head| heads.insert(key.to_vec(), head)))?;
         check_leases(records, keyspace, &heads)?;
         check_changes(records, keyspace, heads)?;
         let has_operations = !keys_of(records, OPERATIONS)?.is_empty();
@@ -92,7 +92,7 @@ fn check_changes(
 fn check_leases(records: Records<'_>, keyspace: &Keyspace, heads: &BTreeMap<Vec<u8>, Current>) -> Result<(), Error> {
     let mut leases = BTreeMap::new();
     visit(records, LEASE, |mut key, record| {
-        Ok(leases.insert(take_number(&mut key)?.cast_signed(), Lease::decode(record)?))
+        Ok(leases.insert(take_number(&mut key)?.cast_signed(), decode::<Lease>(record)?))
     })?;
     assert_eq!(leases.len() as u64, keyspace.leases, "leases are counted");
     assert!(leases.values().all(|lease| keyspace.next_lease_ms <= lease.deadline_ms), "no deadline is missed");

@@ -24,9 +24,9 @@ const NESTED_TXN: u8 = 4;
 encodings! {
     convert Name { Bytes, |name| name.bytes(), |bytes| Name::new(bytes).ok() }
     struct Settings { quota_bytes: u64, history_ms: u64 }
-    struct Position { revision: u64, operation: u32, number: u32 }
+    fixed Position { revision: u64, operation: u32, number: u32 }
     struct View { id: u64, before: Position }
-    struct Head { position: Position, create_revision: u64, version: u64, lease: LeaseId, value_bytes: u32 }
+    fixed Head { position: Position, create_revision: u64, version: u64, lease: LeaseId, value_bytes: u32 }
 }
 
 // Commands and reads.

@@ -3,12 +3,12 @@
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
+use crate::codec::Fixed;
 use crate::partition::context::Context;
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
 use crate::partition::keyspace::read::{Budget, Records};
 use crate::partition::keyspace::record::{
-    Change, Current, attached_key, change_key, encode_head, has_shortcut, head_key, shortcut_key, size_of_change,
-    tally_of,
+    Change, Current, attached_key, change_key, has_shortcut, head_key, shortcut_key, size_of_change, tally_of,
 };
 use crate::partition::keyspace::summary::{Keyspace, Unfinished};
 use crate::partition::moment::apply::Moments;
@@ -85,7 +85,7 @@ impl<'a> Editor<'a> {
         context.put(head_key(id, key), Current { head, hash: tally.hash }.encode());
         context.insert(change_key(id, head.position), Change { head, previous, key, value }.encode());
         if has_shortcut(&head) {
-            context.insert(shortcut_key(id, key, head.position), encode_head(&previous));
+            context.insert(shortcut_key(id, key, head.position), previous.encode());
         }
         if previous.lease != head.lease && previous.lease != 0 {
             context.delete(attached_key(id, previous.lease, key));

@@ -11,8 +11,9 @@ use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::partition::keyspace::directory::Directory;
+use crate::partition::keyspace::model::Head;
 use crate::partition::keyspace::read::Records;
-use crate::partition::keyspace::record::{HEAD, LEASE, Lease, content_key, saved_key, take_head, take_number};
+use crate::partition::keyspace::record::{HEAD, LEASE, Lease, content_key, decode, saved_key, take, take_number};
 use crate::partition::keyspace::summary::Keyspace;
 use crate::partition::moment::apply::Moments;
 use crate::partition::moment::read_batch;
@@ -181,12 +182,12 @@ impl Records<'_> {
         let (record, damaged) = (record.filter(|record| !record.is_empty()), |source| self.damaged(source));
         if kind == LEASE {
             let lease = take_number(&mut &key[..]).map_err(damaged)?.cast_signed();
-            let found = record.as_deref().map(Lease::decode).transpose().map_err(damaged)?;
+            let found = record.as_deref().map(decode::<Lease>).transpose().map_err(damaged)?;
             return Ok(Row::Lease { lease, ttl_ms: found.map(|found| found.ttl_ms) });
         }
         let Some(record) = record else { return Ok(Row::Key { key: key.clone(), state: None }) };
         let mut rest = &record[..];
-        let head = take_head(&mut rest).map_err(damaged)?;
+        let head: Head = take(&mut rest).map_err(damaged)?;
         let state = KeyState {
             create_revision: head.create_revision,
             mod_revision: head.position.revision,

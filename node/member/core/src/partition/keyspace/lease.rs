@@ -9,6 +9,7 @@ use annulus_types::keyspace_record::Row;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
+use crate::codec::Fixed;
 use crate::partition::keyspace::editor::{Editor, work_of_write};
 use crate::partition::keyspace::model::LeaseId;
 use crate::partition::keyspace::plan::Stop;

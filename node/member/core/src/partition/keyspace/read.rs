@@ -8,8 +8,8 @@ use crate::bugs::tunable;
 use crate::codec;
 use crate::partition::keyspace::model::{End, Event, Head, Item, KeyRange, LeaseId, Position};
 use crate::partition::keyspace::record::{
-    ATTACHED, Change, Current, HEAD, LEASE, Lease, PREFIX_BYTES, attached_key, change_key, content_key, head_key,
-    lease_key, shortcut_key, size_of_change, take_head, take_number,
+    ATTACHED, Change, Current, HEAD, LEASE, Lease, PREFIX_BYTES, attached_key, change_key, content_key, decode,
+    head_key, lease_key, shortcut_key, size_of_change, take, take_number,
 };
 use crate::partition::keyspace::request::{ChangesQuery, Scan};
 use crate::partition::keyspace::response::{PAGE_BYTES, Page};
@@ -105,12 +105,12 @@ impl Records<'_> {
 
     pub(super) fn current(&self, key: &[u8]) -> Result<Current, Error> {
         let Some(record) = self.table.get(&head_key(self.id, key))? else { return Ok(Current::default()) };
-        Current::decode(&record).map_err(|source| self.damaged(source))
+        decode::<Current>(&record).map_err(|source| self.damaged(source))
     }
 
     pub(super) fn lease(&self, lease: LeaseId) -> Result<Option<Lease>, Error> {
         let record = self.table.get(&lease_key(self.id, lease))?;
-        record.map(|record| Lease::decode(&record)).transpose().map_err(|source| self.damaged(source))
+        record.map(|record| decode::<Lease>(&record)).transpose().map_err(|source| self.damaged(source))
     }
 
     /// Returns the previous head and the value of a change.
@@ -133,7 +133,7 @@ impl Records<'_> {
             budget.spend(LOOKUP_WORK);
             let to = shortcut_key(self.id, key, Position::after(head.position.revision));
             self.scan(&shortcut_key(self.id, key, before), &to, |_, mut record| {
-                head = take_head(&mut record)?;
+                head = take::<Head>(&mut record)?;
                 Ok(false)
             })?;
         }
@@ -172,7 +172,7 @@ impl Records<'_> {
             // A key that has changed since needs more reads, so it interrupts the scan.
             let mut stopped = None;
             self.scan(&from, &to, |key, mut record| {
-                let head = take_head(&mut record)?;
+                let head = take::<Head>(&mut record)?;
                 if budget.is_spent() || head.position >= before || !accepts(key, head, budget) {
                     stopped = Some((Bytes::copy_from_slice(key), head));
                 }

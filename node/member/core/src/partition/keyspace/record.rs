@@ -23,7 +23,7 @@ use annulus_types::id::MomentId;
 use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::codec::{Codec, Error, Result, Writer};
+use crate::codec::{Codec, Error, Fixed, Result, Writer, encodings};
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
 use crate::partition::moment::keyspace_content_key;
 
@@ -43,7 +43,6 @@ pub(super) const PREFIX_BYTES: usize = 10;
 /// Size with which a lease counts for the quota. A key counts with this size in addition to its name and value.
 pub(super) const OVERHEAD_BYTES: u64 = 128;
 
-const HEAD_BYTES: usize = 44;
 const SHORTCUT_EVERY: u64 = 16;
 const SHORTCUT_VALUE_BYTES: u32 = 16 * 1024;
 const TRUNCATED: Error = Error::Truncated { what: "record of a keyspace" };
@@ -140,40 +139,25 @@ pub(super) fn tally_of(key: &[u8], head: &Head, value: &[u8]) -> Tally {
     Tally::of_parts(&[key, numbers.map(u64::to_le_bytes).as_flattened(), value])
 }
 
-pub(super) fn encode_head(head: &Head) -> Bytes {
-    let mut writer = Writer::with_capacity(HEAD_BYTES);
-    Head::write(&mut writer, head);
-    writer.finish()
+encodings! {
+    fixed Current { head: Head, hash: u64 }
+    fixed Lease { ttl_ms: u64, deadline_ms: u64 }
 }
 
-/// Removes a head from the start of a record. Unlike a `Reader`, it needs no copy of the record.
-pub(super) fn take_head(record: &mut &[u8]) -> Result<Head> {
-    let mut bytes = record.split_off(..HEAD_BYTES).ok_or(TRUNCATED)?;
-    Ok(Head {
-        position: Position { revision: bytes.get_u64_le(), operation: bytes.get_u32_le(), number: bytes.get_u32_le() },
-        create_revision: bytes.get_u64_le(),
-        version: bytes.get_u64_le(),
-        lease: bytes.get_i64_le(),
-        value_bytes: bytes.get_u32_le(),
-    })
+/// Removes a value from the start of a record.
+pub(super) fn take<T: Fixed>(record: &mut &[u8]) -> Result<T> {
+    T::take(record).ok_or(TRUNCATED)
 }
 
-impl Current {
-    pub(super) fn encode(&self) -> Bytes {
-        let mut writer = Writer::with_capacity(HEAD_BYTES + 8);
-        Head::write(&mut writer, &self.head);
-        writer.u64(self.hash);
-        writer.finish()
-    }
-
-    pub(super) fn decode(mut record: &[u8]) -> Result<Self> {
-        Ok(Self { head: take_head(&mut record)?, hash: record.try_get_u64_le().map_err(|_| TRUNCATED)? })
-    }
+/// Reads the value at the start of a record.
+pub(super) fn decode<T: Fixed>(mut record: &[u8]) -> Result<T> {
+    take(&mut record)
 }
 
+// No declaration fits, because the key and the value are borrowed.
 impl<'a> Change<'a> {
     pub(super) fn encode(&self) -> Bytes {
-        let mut writer = Writer::with_capacity(2 * HEAD_BYTES + 4 + self.key.len() + self.value.len());
+        let mut writer = Writer::with_capacity(2 * Head::BYTES + 4 + self.key.len() + self.value.len());
         Head::write(&mut writer, &self.head);
         Head::write(&mut writer, &self.previous);
         writer.bytes(self.key);
@@ -182,20 +166,9 @@ impl<'a> Change<'a> {
     }
 
     pub(super) fn decode(mut record: &'a [u8]) -> Result<Self> {
-        let (head, previous) = (take_head(&mut record)?, take_head(&mut record)?);
-        let length = record.try_get_u32_le().map_err(|_| TRUNCATED)?;
+        let (head, previous) = (take(&mut record)?, take(&mut record)?);
+        let length: u32 = take(&mut record)?;
         let (key, value) = record.split_at_checked(length as usize).ok_or(TRUNCATED)?;
         Ok(Self { head, previous, key, value })
-    }
-}
-
-impl Lease {
-    pub(super) fn encode(self) -> Bytes {
-        Bytes::copy_from_slice([self.ttl_ms, self.deadline_ms].map(u64::to_le_bytes).as_flattened())
-    }
-
-    pub(super) fn decode(mut record: &[u8]) -> Result<Self> {
-        let mut number = || record.try_get_u64_le().map_err(|_| TRUNCATED);
-        Ok(Self { ttl_ms: number()?, deadline_ms: number()? })
     }
 }

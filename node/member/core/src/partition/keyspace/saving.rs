@@ -21,10 +21,11 @@
 
 use bytes::Bytes;
 
+use crate::codec::Fixed;
 use crate::partition::keyspace::editor::Editor;
 use crate::partition::keyspace::model::{Head, LeaseId};
 use crate::partition::keyspace::read::Records;
-use crate::partition::keyspace::record::{HEAD, LEASE, Lease, encode_head, saved_key};
+use crate::partition::keyspace::record::{HEAD, LEASE, Lease, saved_key};
 use crate::partition::keyspace::summary::Capture;
 use crate::partition::table::Error;
 
@@ -36,14 +37,14 @@ impl Editor<'_> {
             return Ok(0);
         }
         self.save(HEAD, key, head.exists(), |records| match previous.exists() {
-            true => Ok([encode_head(previous), records.value(previous)?].concat().into()),
+            true => Ok([previous.encode(), records.value(previous)?].concat().into()),
             false => Ok(Bytes::new()),
         })
     }
 
     /// Saves a lease for the moments that need it, before it is granted or removed.
     pub(super) fn save_lease(&mut self, lease: LeaseId, will_exist: bool) -> Result<(), Error> {
-        let read = |records: Records<'_>| Ok(records.lease(lease)?.map(Lease::encode).unwrap_or_default());
+        let read = |records: Records<'_>| Ok(records.lease(lease)?.as_ref().map(Lease::encode).unwrap_or_default());
         self.save(LEASE, &lease.to_be_bytes(), will_exist, read).map(drop)
     }
 
