@@ -77,8 +77,11 @@ impl Machines {
 
     /// Advances the cluster by one second and updates the processes.
     pub fn second(&mut self, store: &mut Operated) -> Result<(), RunError> {
-        let ready =
-            self.running.iter().filter(|(_, running)| store.is_ready(running.slot)).map(|(name, _)| name.clone());
+        let ready = self
+            .running
+            .iter()
+            .filter(|(_, running)| store.probe_readiness(running.slot))
+            .map(|(name, _)| name.clone());
         *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = ready.collect();
         self.cluster.advance(1);
         self.cluster.step();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use annulus_core::membership::{EvictionProgress, Unsettled, Voters};
+use annulus_core::recovery::Phase;
 use annulus_core::replica::Replica;
 
 use crate::admin::{AdminCommand, AdminResponse, Eviction, Status};
@@ -74,14 +75,24 @@ impl Member {
             name: self.name.clone(),
             cluster: map.map(|map| map.cluster),
             epoch: map.map_or(0, |map| map.epoch),
-            ready: self.is_ready(),
+            ready: self.is_settled(),
         }
     }
 
     /// Whether the member is running and settled.
-    pub fn is_ready(&self) -> bool {
+    fn is_settled(&self) -> bool {
         let map = self.process.as_ref().and_then(|process| process.map.as_deref());
         let settled = self.voters().filter(|replica| replica.is_settled()).count();
         Unsettled::of(self.id(), map, Voters { all: self.voters().count(), settled }).is_none()
+    }
+
+    /// Responds to a readiness probe.
+    pub fn probe_readiness(&mut self, now_us: u64) -> bool {
+        let (now, is_settled, voters) = (self.clock_at(now_us), self.is_settled(), self.voters().count());
+        let in_contact = self.voters().filter(|replica| replica.is_in_contact(now)).count();
+        let (id, phase) = (self.id(), self.phase);
+        let Some(process) = &mut self.process else { return false };
+        let is_listed = process.map.as_ref().is_some_and(|map| map.member(id).is_some());
+        process.readiness.update(is_settled, in_contact, voters) && is_listed && phase == Phase::Normal
     }
 }

@@ -21,9 +21,9 @@
 //! and stop members, and send requests to their admin ports (`admin`).
 //!
 //! The core and the storage, including redb, are production code. So are the decisions of flow control, membership,
-//! routers and coordinators. Only threads, sockets and timers are modelled, as
-//! steps in the event queue. The simulator never reads a real clock, and its only source of randomness is
-//! [`rng::Rng`].
+//! routers and coordinators. Threads, timers and the order of a member's disk writes are modelled, as steps in the event
+//! queue. The network has no connections, so a member also receives the frames of members that it has removed. The server
+//! rejects their connections. The simulator never reads a real clock, and its only source of randomness is [`rng::Rng`].
 
 pub mod admin;
 mod admin_port;

@@ -52,10 +52,14 @@ impl Member {
 
     /// Queues a received map for writing, if it is the newest.
     pub(super) fn take_map(&mut self, map: &Arc<Map>, env: &mut Environment) {
-        if !self.can_read(map) || self.phase != Phase::Normal {
+        if !self.can_read(map) {
             return;
         }
         let own = self.id();
+        self.phase = self.map.as_ref().map_or(self.phase, |known| self.phase.after_map(own, known, map));
+        if self.phase != Phase::Normal {
+            return;
+        }
         let process = self.process.as_mut().expect("the member is running");
         let known = process.writing.as_deref().or(process.map.as_deref());
         let is_accepted = match Received::of(map, known) {

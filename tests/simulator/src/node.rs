@@ -23,6 +23,7 @@ use annulus_core::id::{GroupId, MemberId, RequestId};
 use annulus_core::lane::{Input, Lane, LeaderChange, Operation, Output, Refusal, Reply, Request};
 use annulus_core::map::Map;
 use annulus_core::map::level::MemberLevels;
+use annulus_core::membership;
 use annulus_core::message::{Body, PeerMessage};
 use annulus_core::partition::Consistency;
 use annulus_core::recovery::Phase;
@@ -130,6 +131,7 @@ pub struct Process {
     /// Bootstraps that wait until the first map is written.
     pub(super) bootstraps: Vec<u64>,
     pub(super) eviction: Option<Eviction>,
+    pub(super) readiness: membership::Serving,
     /// See [`Member::life`].
     pub(super) life: u64,
     requests: u64,
@@ -642,6 +644,7 @@ impl Process {
             queued: None,
             bootstraps: Vec::new(),
             eviction: None,
+            readiness: membership::Serving::default(),
             life,
             requests: 0,
             waiting: BTreeMap::new(),

@@ -122,9 +122,9 @@ impl Operated {
         std::mem::take(&mut self.world.env.responses)
     }
 
-    /// Whether a member is in the ring and caught up.
-    pub fn is_ready(&self, slot: usize) -> bool {
-        self.world.members[slot].is_ready()
+    /// Sends a readiness probe to a member, and returns whether it succeeds.
+    pub fn probe_readiness(&mut self, slot: usize) -> bool {
+        self.world.members[slot].probe_readiness(self.world.env.events.now())
     }
 
     /// Whether the store is settled and can tolerate the loss of a volume.
