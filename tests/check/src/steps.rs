@@ -368,9 +368,10 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "build", command: "cargo build --release --package annulus --no-default-features", ..CHECK },
     Step {
         name: "sim",
-        command: "cargo test --test seeds",
+        // In this profile, the seeds save more time than the separate build takes.
+        command: "cargo test --profile campaign --package annulus-simulator --test seeds",
         seeds: Some(Seeds { default: 40, ci: 200 }),
-        kind: Kind::Program,
+        kind: Kind::Tests,
         inputs: Some(Inputs { package: "annulus-simulator", paths: &[] }),
         ..CHECK
     },
@@ -480,7 +481,7 @@ mod tests {
     fn every_step_of_a_program_names_it() {
         let programs = STEPS.iter().filter(|step| matches!(step.kind, Kind::Program | Kind::Upgrade));
         let names: Vec<_> = programs.map(|step| step.program().unwrap()).collect();
-        assert_eq!(names, ["processes", "releases", "seeds", "operated-seeds"]);
+        assert_eq!(names, ["processes", "releases", "operated-seeds"]);
     }
 
     #[test]
