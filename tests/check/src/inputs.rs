@@ -3,6 +3,9 @@
 //! The inputs are a package, all packages that it depends on, and some other paths. Their fingerprint lists the hash of
 //! each file in git. So it is the same in every clone, and after a rebase that changes none of these files.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
 use crate::members;
@@ -33,6 +36,16 @@ impl Inputs {
     }
 }
 
+/// Hashes the variables that start with `ANNULUS_`, because they select the seeds and cases of a suite. Their values can be tokens,
+/// which must not be written to a file.
+pub(crate) fn hash_of_settings(environment: impl Iterator<Item = (OsString, OsString)>) -> u64 {
+    let settings: BTreeMap<_, _> =
+        environment.filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ANNULUS_")).collect();
+    let mut hasher = DefaultHasher::new();
+    settings.hash(&mut hasher);
+    hasher.finish()
+}
+
 /// Returns the folders of the workspace's packages in the output of `cargo tree`, relative to the root.
 fn package_folders<'a>(tree: &'a str, root: &Path) -> Vec<&'a str> {
     members::parse(tree, root).iter().map(|member| member.folder).collect()
@@ -55,6 +68,15 @@ mod tests {
     fn only_packages_of_the_workspace_are_inputs() {
         let tree = "a v0.1.0 (/src/node/a)\nbytes v1.0.0\nb v0.1.0 (/src/b) (*)\nsyn v2.0.0 (proc-macro)\n";
         assert_eq!(package_folders(tree, Path::new("/src")), ["node/a", "b"]);
+    }
+
+    #[test]
+    fn only_our_variables_are_settings() {
+        let hash = |all: &[(&str, &str)]| hash_of_settings(all.iter().map(|(name, value)| (name.into(), value.into())));
+        let (seed, profile) = (("ANNULUS_FIRST_SEED", "5000"), ("ANNULUS_PROFILE", "locks"));
+        assert_eq!(hash(&[seed, profile]), hash(&[profile, ("PWD", "/src"), seed]));
+        assert_ne!(hash(&[seed]), hash(&[]));
+        assert_ne!(hash(&[seed]), hash(&[("ANNULUS_FIRST_SEED", "1")]));
     }
 
     #[test]

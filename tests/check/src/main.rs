@@ -170,7 +170,8 @@ impl Run {
     /// Whether a step must run. Takes the fingerprint of a long suite.
     fn is_due(&mut self, step: &Step, only_changed: bool) -> bool {
         let Some(files) = step.inputs.and_then(|inputs| inputs.fingerprint(&self.root)) else { return true };
-        let fingerprint = format!("seeds: {:?}\n{files}", self.seeds(step));
+        let settings = inputs::hash_of_settings(env::vars_os());
+        let fingerprint = format!("seeds: {:?}\nsettings: {settings:x}\n{files}", self.seeds(step));
         let has_passed = fs::read_to_string(self.pass_file(step.name)).is_ok_and(|passed| passed == fingerprint);
         if only_changed && has_passed {
             self.report.skip_unchanged(step.name);
