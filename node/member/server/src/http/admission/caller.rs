@@ -117,7 +117,12 @@ impl Caller {
                 Ok(KeyspaceAccess { name: name.clone(), may_write: allows(Can::Write), creates: false })
             }
             None => {
-                let detail = format!("no access rule gives `{subject}` the keyspace `{name}`; nothing was changed");
+                let detail = match self.subject {
+                    Some(_) => format!("no access rule gives `{subject}` the keyspace `{name}`; nothing was changed"),
+                    None => format!(
+                        "a client without credentials can use only the keyspace `default`, not `{name}`; nothing was changed"
+                    ),
+                };
                 Err(Problem::new(Kind::Forbidden, detail).with("subject", subject))
             }
         }
@@ -217,5 +222,19 @@ impl Caller {
         };
         let detail = format!("`{subject}` does not have the right `{can}`{object}; nothing was changed");
         Problem::new(Kind::Forbidden, detail).with("subject", subject).with("right", can.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_keyspace_names_the_subject_or_the_missing_credentials() {
+        let reject =
+            |caller: Caller| caller.named_keyspace(&RuleIndex::default(), &"shop".parse().unwrap()).unwrap_err();
+        let known = reject(Caller::new("billing".to_owned(), Arc::default(), true, true));
+        assert!(known.detail().starts_with("no access rule gives `billing` the keyspace `shop`"));
+        assert!(reject(Caller::anonymous(true)).detail().starts_with("a client without credentials"));
     }
 }
