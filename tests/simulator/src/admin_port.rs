@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use annulus_core::membership::{EvictionProgress, Unsettled, Voters};
-use annulus_core::recovery::Phase;
 use annulus_core::replica::Replica;
 
 use crate::admin::{AdminCommand, AdminResponse, Eviction, Status};
@@ -26,7 +25,7 @@ impl Member {
     pub(super) fn admin(&mut self, number: u64, command: AdminCommand, env: &mut Environment) {
         match command {
             AdminCommand::Status => {
-                let status = Box::new(self.status());
+                let status = Box::new(self.status(env.events.now()));
                 send_admin_response(number, AdminResponse::Status(status), env);
             }
             AdminCommand::Ring => {
@@ -68,31 +67,30 @@ impl Member {
         lanes.flat_map(|lane| lane.lane.replicas()).filter(|replica| replica.is_voter())
     }
 
-    fn status(&self) -> Status {
-        let map = self.process.as_ref().and_then(|process| process.map.as_ref());
+    fn status(&self, now_us: u64) -> Status {
+        let map = self.process.as_ref().and_then(|process| process.map.as_deref());
         Status {
             id: self.id(),
             name: self.name.clone(),
             cluster: map.map(|map| map.cluster),
             epoch: map.map_or(0, |map| map.epoch),
-            ready: self.is_settled(),
+            ready: Unsettled::of(self.id(), map, self.count_voters(now_us)).is_none(),
         }
     }
 
-    /// Whether the member is running and settled.
-    fn is_settled(&self) -> bool {
-        let map = self.process.as_ref().and_then(|process| process.map.as_deref());
-        let settled = self.voters().filter(|replica| replica.is_settled()).count();
-        Unsettled::of(self.id(), map, Voters { all: self.voters().count(), settled }).is_none()
+    fn count_voters(&self, now_us: u64) -> Voters {
+        let now = self.clock_at(now_us);
+        Voters {
+            all: self.voters().count(),
+            settled: self.voters().filter(|replica| replica.is_settled()).count(),
+            in_contact: self.voters().filter(|replica| replica.is_in_contact(now)).count(),
+        }
     }
 
     /// Responds to a readiness probe.
     pub fn probe_readiness(&mut self, now_us: u64) -> bool {
-        let (now, is_settled, voters) = (self.clock_at(now_us), self.is_settled(), self.voters().count());
-        let in_contact = self.voters().filter(|replica| replica.is_in_contact(now)).count();
-        let (id, phase) = (self.id(), self.phase);
+        let (id, voters) = (self.id(), self.count_voters(now_us));
         let Some(process) = &mut self.process else { return false };
-        let is_listed = process.map.as_ref().is_some_and(|map| map.member(id).is_some());
-        process.readiness.update(is_settled, in_contact, voters) && is_listed && phase == Phase::Normal
+        process.readiness.update(id, process.map.as_deref(), voters, self.phase)
     }
 }

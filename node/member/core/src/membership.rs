@@ -17,6 +17,7 @@ use std::time::Duration;
 use annulus_types::id::{ClusterId, MemberId};
 
 use crate::map::{Map, MemberState};
+use crate::recovery::Phase;
 
 /// Maximum time that an eviction waits in total, and without progress.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,6 +97,8 @@ pub struct Voters {
     pub all: usize,
     /// Those that have a leader and have caught up with it.
     pub settled: usize,
+    /// Those that have had a leader recently.
+    pub in_contact: usize,
 }
 
 /// The reason why a member is not settled.
@@ -138,10 +141,11 @@ impl Unsettled {
 pub struct Serving(bool);
 
 impl Serving {
-    /// Returns whether the member can serve. `in_contact` of its `replicas` have had a leader recently.
-    pub fn update(&mut self, is_settled: bool, in_contact: usize, replicas: usize) -> bool {
-        self.0 = is_settled || self.0 && in_contact * 2 > replicas;
-        self.0
+    /// Returns whether the member can serve.
+    pub fn update(&mut self, member: MemberId, map: Option<&Map>, voters: Voters, phase: Phase) -> bool {
+        let unsettled = Unsettled::of(member, map, voters);
+        self.0 = unsettled.is_none() || self.0 && voters.in_contact * 2 > voters.all;
+        self.0 && phase == Phase::Normal && !matches!(unsettled, Some(Unsettled::NoMap | Unsettled::Removed))
     }
 }
 
@@ -218,7 +222,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_member_is_settled_when_all_its_replicas_have_caught_up() {
-        let of = |member, all, settled| Unsettled::of(id(member), Some(&map(1, 1, &[1])), Voters { all, settled });
+        let of = |member, all, settled| {
+            Unsettled::of(id(member), Some(&map(1, 1, &[1])), Voters { all, settled, in_contact: all })
+        };
         assert_eq!(of(1, 2, 2), Some(Unsettled::Creating { replicas: 1, of: 3 }));
         assert_eq!(of(1, 3, 1), Some(Unsettled::Behind { replicas: 2, of: 3 }));
         assert_eq!((of(1, 3, 3), of(2, 0, 0)), (None, Some(Unsettled::Removed)));
@@ -226,10 +232,21 @@ pub(crate) mod tests {
 
     #[test]
     fn a_member_serves_from_its_first_settled_state_until_it_loses_most_leaders() {
-        let mut serving = Serving::default();
-        let steps = [(false, 129), (true, 129), (false, 128), (false, 65), (false, 64), (false, 129), (true, 129)];
-        let results = steps.map(|(is_settled, in_contact)| serving.update(is_settled, in_contact, 129));
+        let (mut serving, map) = (Serving::default(), map(1, 1, &[1]));
+        let steps = [(128, 129), (129, 129), (128, 128), (65, 65), (64, 64), (128, 129), (129, 129)];
+        let results = steps.map(|(settled, in_contact)| {
+            serving.update(id(1), Some(&map), Voters { all: 129, settled, in_contact }, Phase::Normal)
+        });
         assert_eq!(results, [false, true, true, true, false, false, true]);
+    }
+
+    #[test]
+    fn a_member_does_not_serve_during_a_recovery_or_after_its_removal() {
+        let (mut serving, voters) = (Serving::default(), Voters { all: 3, settled: 3, in_contact: 3 });
+        let phases = [Phase::Normal, Phase::Paused(1), Phase::GivenUp, Phase::Normal];
+        let results = phases.map(|phase| serving.update(id(1), Some(&map(1, 1, &[1])), voters, phase));
+        assert_eq!(results, [true, false, false, true]);
+        assert!(!serving.update(id(1), Some(&map(1, 2, &[2])), voters, Phase::Normal));
     }
 
     #[test]

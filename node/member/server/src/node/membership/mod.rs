@@ -387,16 +387,13 @@ impl Membership {
             shared.gauges.iter().map(|gauges| of(gauges).load(Ordering::Relaxed)).sum::<usize>()
         };
         let (replicas, settled) = (sum(|gauges| &gauges.replicas), sum(|gauges| &gauges.settled));
-        let unsettled = Unsettled::of(shared.member, map.as_deref(), Voters { all: replicas, settled });
+        let voters = Voters { all: replicas, settled, in_contact: sum(|gauges| &gauges.in_contact) };
+        let unsettled = Unsettled::of(shared.member, map.as_deref(), voters);
         let unsettled = unsettled.map(|reason| readiness::describe(reason, links));
-        let (obstacle, is_stopping) =
-            (readiness::phase_obstacle(shared.phase()), inner.stopping.load(Ordering::Relaxed));
+        let (phase, is_stopping) = (shared.phase(), inner.stopping.load(Ordering::Relaxed));
         let serving = || inner.serving.lock().unwrap_or_else(PoisonError::into_inner);
-        let can_serve = serving().update(unsettled.is_none(), sum(|gauges| &gauges.in_contact), replicas)
-            && map.as_ref().is_some_and(|map| map.member(shared.member).is_some())
-            && obstacle.is_none()
-            && !is_stopping;
-        let mut not_ready: Vec<String> = obstacle.or(unsettled).into_iter().collect();
+        let can_serve = serving().update(shared.member, map.as_deref(), voters, phase) && !is_stopping;
+        let mut not_ready: Vec<String> = readiness::phase_obstacle(phase).or(unsettled).into_iter().collect();
         if is_stopping {
             not_ready.push("this member is stopping".to_owned());
         }
@@ -414,7 +411,7 @@ impl Membership {
             epoch: map.as_ref().map_or(0, |map| map.epoch),
             not_ready,
             can_serve,
-            is_given_up: shared.phase() == Phase::GivenUp,
+            is_given_up: phase == Phase::GivenUp,
             lanes: shared.lanes,
             replicas,
             moves_in: sum(|gauges| &gauges.moves_in),
