@@ -273,6 +273,7 @@ impl Serialize for Ring {
             moves: moves.collect(),
             max_value_bytes: self.max_value_bytes,
             disk: None,
+            faults: Vec::new(),
         };
         body.serialize(serializer)
     }

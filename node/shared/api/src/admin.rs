@@ -63,6 +63,9 @@ pub struct Status<Security = Value> {
     /// Checks and damage of the member's data. Older releases omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub integrity: Option<crate::check::Integrity>,
+    /// The faults in the store that this member knows. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<crate::fault::Fault>,
 }
 
 /// The first configuration of a store.

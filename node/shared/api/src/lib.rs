@@ -22,6 +22,7 @@ pub mod admin;
 pub mod backup;
 mod bounded_list;
 pub mod check;
+pub mod fault;
 pub mod header;
 mod id;
 pub mod key;

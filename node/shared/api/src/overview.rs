@@ -16,6 +16,9 @@ pub struct Overview {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackup>,
     pub members: Vec<OverviewMember>,
+    /// The faults in the store that this member knows. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<crate::fault::Fault>,
 }
 
 /// A complete backup.

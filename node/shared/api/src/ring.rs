@@ -64,6 +64,9 @@ pub struct Ring<'a> {
     pub max_value_bytes: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
+    /// The faults in the store that this member knows. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<crate::fault::Fault>,
 }
 
 /// Space on the disk of this member. Only in the current ring.

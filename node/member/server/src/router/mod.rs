@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_api::check::Integrity;
+use annulus_api::fault::Fault;
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
@@ -64,6 +65,11 @@ pub trait Router: 'static {
     /// Returns the damage and the checks of this member's replicas.
     fn integrity(&self) -> Option<Integrity> {
         None
+    }
+
+    /// Returns the faults of members and links that this member knows.
+    fn faults(&self) -> Vec<Fault> {
+        Vec::new()
     }
 
     /// Creates the store with `map` as its first map. Succeeds if that was already done.

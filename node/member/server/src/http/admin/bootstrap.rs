@@ -39,6 +39,7 @@ pub(crate) fn status<R: Router>(edge: &Edge<R>) -> Response {
         uptime_seconds: status.uptime.as_secs(),
         security: Some(edge.resources.security.status()),
         integrity: edge.router.integrity(),
+        faults: edge.router.faults(),
     };
     respond(&status)
 }

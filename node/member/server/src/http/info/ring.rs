@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use annulus_api::Id;
+use annulus_api::fault::Fault;
 use annulus_api::ring::{Assignment, Disk, MemberState, Move, Ring, RingMember};
 use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::map::Map;
@@ -19,6 +20,7 @@ use crate::router::{Leadership, NodeStatus, Router};
 struct LocalInfo {
     max_value_bytes: Option<usize>,
     disk: Option<Disk>,
+    faults: Vec<Fault>,
 }
 
 /// Returns this member's view of the ring.
@@ -31,6 +33,7 @@ pub(crate) fn handle<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
     let local = LocalInfo {
         max_value_bytes: Some(edge.resources.limits.max_value_bytes),
         disk: disk.map(|disk| Disk { free_bytes: disk.free_bytes, total_bytes: disk.total_bytes }),
+        faults: edge.router.faults(),
     };
     let json = ring_json(&map, |partition| edge.router.leadership(&map, partition.group()), local);
     Ok(content("application/json", edge.resources.memory.hold(Bytes::from(json))?))
@@ -91,6 +94,7 @@ fn ring_json(map: &Map, leadership: impl Fn(PartitionId) -> Leadership, local: L
         moves: moves.collect(),
         max_value_bytes: local.max_value_bytes,
         disk: local.disk,
+        faults: local.faults,
     };
     serde_json::to_vec(&ring).expect("strings and numbers always serialise")
 }

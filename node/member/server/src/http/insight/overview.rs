@@ -35,7 +35,8 @@ async fn gather<R: Router>(edge: &Edge<R>) -> Result<Overview, Problem> {
     members.sort_unstable_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
     let backups = members.iter_mut().filter_map(|member| member.report.as_mut()?.last_backup.take());
     let last_backup = backups.max_by_key(|backup| backup.finished_ms);
-    Ok(Overview { latency_bounds_ms: BOUNDS_US.map(|bound| f64::from(bound) / 1000.0).into(), last_backup, members })
+    let latency_bounds_ms = BOUNDS_US.map(|bound| f64::from(bound) / 1000.0).into();
+    Ok(Overview { latency_bounds_ms, last_backup, members, faults: edge.router.faults() })
 }
 
 /// Stores a complete backup at all members that respond.
