@@ -162,6 +162,14 @@ pub enum Bug {
     RecoveryReusesRevisions,
     /// A recovery drops the entries that the surviving copy has not applied.
     RecoveryDropsUnapplied,
+    /// A member keeps its leaderships while its disk hangs.
+    HungDiskIgnored,
+    /// A slow member gives up its leaderships although the others are as slow.
+    SlowWithoutComparison,
+    /// A member gets its leaderships back as soon as its fault has ended.
+    NoProbation,
+    /// No member relays the frames of a link that is down.
+    NoRelay,
     /// A watch of a keyspace skips a revision.
     KeyspaceWatchGap,
     /// A watch of a keyspace receives a revision twice.
@@ -169,7 +177,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 60] = [
+pub const ALL: [(&str, Bug); 64] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -228,6 +236,10 @@ pub const ALL: [(&str, Bug); 60] = [
     ("restored-lease-not-renewed", Bug::RestoredLeaseNotRenewed),
     ("recovery-reuses-revisions", Bug::RecoveryReusesRevisions),
     ("recovery-drops-unapplied", Bug::RecoveryDropsUnapplied),
+    ("hung-disk-ignored", Bug::HungDiskIgnored),
+    ("slow-without-comparison", Bug::SlowWithoutComparison),
+    ("no-probation", Bug::NoProbation),
+    ("no-relay", Bug::NoRelay),
     ("keyspace-watch-gap", Bug::KeyspaceWatchGap),
     ("keyspace-watch-repeat", Bug::KeyspaceWatchRepeat),
 ];

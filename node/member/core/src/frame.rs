@@ -27,6 +27,7 @@ use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
 use crate::codec::{Codec, Error, Reader, Result, Writer, encodings};
+use crate::health::Vitals;
 use crate::map::level;
 use crate::message::PeerMessage;
 use crate::request::{Operation, Reply};
@@ -85,6 +86,17 @@ pub enum Item {
     SupportedLevel(u16),
     /// Addresses that the sender advertises. The map may have older ones.
     Advertised(Advertised),
+    Vitals(Box<Vitals>),
+    /// A whole frame that the receiver must pass on as `Relayed`.
+    Relay {
+        to: MemberId,
+        frame: Bytes,
+    },
+    /// A whole frame of a member that has no link to the receiver.
+    Relayed {
+        from: MemberId,
+        frame: Bytes,
+    },
     /// The last item of a connection. The link continues on one that the sender has opened, and no frame is lost.
     Handover,
     /// The sender's [`crate::map::Map`]. It follows the hello on every link, so a member without a map gets one from
@@ -132,6 +144,9 @@ encodings! {
         7 => SupportedLevel(level: u16),
         8 => Advertised(addresses: Advertised), // From format level 2.
         9 => Handover, // From format level 5.
+        10 => Vitals(vitals: Box<Vitals>), // This and the next two: from format level 16.
+        11 => Relay { to: MemberId, frame: Bytes },
+        12 => Relayed { from: MemberId, frame: Bytes },
     }
     struct Hello { cluster: ClusterId, from: MemberId, to: MemberId, epoch: u64 }
     struct Ticket { life: u64, number: u64 }
@@ -218,6 +233,28 @@ impl FrameWriter {
         buffer[4..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
         self.writer.finish()
     }
+}
+
+/// Returns a frame with one item.
+pub fn of_item(item: &Item) -> Bytes {
+    let mut frame = FrameWriter::default();
+    frame.push(item);
+    frame.finish()
+}
+
+/// Reads the frame of an [`Item::Relayed`]. It must have no item that belongs to a connection, and no further frame.
+pub fn read_relayed(frame: &Bytes) -> Result<Vec<Item>> {
+    let invalid = || Error::OutOfRange { what: "relayed frame" };
+    let (length, checksum) = read_header(*frame.first_chunk().ok_or_else(invalid)?)?;
+    let mut items = read_payload(frame.slice(HEADER_BYTES..), checksum)?;
+    for item in &mut items {
+        match item {
+            Item::Group(message) => message.detach(length),
+            Item::Forward(_) | Item::Forwarded { .. } | Item::Cancel { .. } | Item::Map(_) | Item::Vitals(_) => {}
+            _ => return Err(invalid()),
+        }
+    }
+    Ok(items)
 }
 
 /// Parses a header into the length and the checksum of the payload.

@@ -3,7 +3,7 @@
 //! ```text
 //!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message, recovery ◀─ replica ◀─ lane        a ◀─ b: b imports a
 //!                   └─ partition ─┘
-//!  below partition: changes (for watches)
+//!  below partition: changes (for watches); below replica: health (slow members and broken links)
 //!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment,
 //!  keyspace_watch, listing, routing (the target and the retries of a request), flow (admission and checkpoints of a lane), membership
 //! ```
@@ -27,6 +27,7 @@ pub mod flow;
 mod format_tests;
 pub mod frame;
 pub mod group;
+pub mod health;
 pub mod id;
 pub mod keyspace_watch;
 pub mod lane;

@@ -136,16 +136,20 @@ impl Unsettled {
     }
 }
 
-/// Remembers that a member has caught up.
-#[derive(Debug, Default)]
+/// Remembers that a member has caught up. A timer updates it, so that no probe affects a later one.
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Serving(bool);
 
 impl Serving {
+    /// Records the current state of the replicas.
+    pub fn tick(&mut self, member: MemberId, map: Option<&Map>, voters: Voters) {
+        self.0 = self.0 && voters.in_contact * 2 > voters.all || Unsettled::of(member, map, voters).is_none();
+    }
+
     /// Returns whether the member can serve.
-    pub fn update(&mut self, member: MemberId, map: Option<&Map>, voters: Voters, phase: Phase) -> bool {
-        let unsettled = Unsettled::of(member, map, voters);
-        self.0 = unsettled.is_none() || self.0 && voters.in_contact * 2 > voters.all;
-        self.0 && phase == Phase::Normal && !matches!(unsettled, Some(Unsettled::NoMap | Unsettled::Removed))
+    pub fn can_serve(mut self, member: MemberId, map: Option<&Map>, voters: Voters, phase: Phase) -> bool {
+        self.tick(member, map, voters);
+        self.0 && phase == Phase::Normal && map.is_some_and(|map| map.member(member).is_some())
     }
 }
 
@@ -235,18 +239,20 @@ pub(crate) mod tests {
         let (mut serving, map) = (Serving::default(), map(1, 1, &[1]));
         let steps = [(128, 129), (129, 129), (128, 128), (65, 65), (64, 64), (128, 129), (129, 129)];
         let results = steps.map(|(settled, in_contact)| {
-            serving.update(id(1), Some(&map), Voters { all: 129, settled, in_contact }, Phase::Normal)
+            let voters = Voters { all: 129, settled, in_contact };
+            serving.tick(id(1), Some(&map), voters);
+            serving.can_serve(id(1), Some(&map), voters, Phase::Normal)
         });
         assert_eq!(results, [false, true, true, true, false, false, true]);
     }
 
     #[test]
     fn a_member_does_not_serve_during_a_recovery_or_after_its_removal() {
-        let (mut serving, voters) = (Serving::default(), Voters { all: 3, settled: 3, in_contact: 3 });
+        let (serving, voters) = (Serving(true), Voters { all: 3, settled: 3, in_contact: 3 });
         let phases = [Phase::Normal, Phase::Paused(1), Phase::GivenUp, Phase::Normal];
-        let results = phases.map(|phase| serving.update(id(1), Some(&map(1, 1, &[1])), voters, phase));
+        let results = phases.map(|phase| serving.can_serve(id(1), Some(&map(1, 1, &[1])), voters, phase));
         assert_eq!(results, [true, false, false, true]);
-        assert!(!serving.update(id(1), Some(&map(1, 2, &[2])), voters, Phase::Normal));
+        assert!(!serving.can_serve(id(1), Some(&map(1, 2, &[2])), voters, Phase::Normal));
     }
 
     #[test]

@@ -41,8 +41,10 @@ pub use checkpoints::{CheckpointSpace, FollowUp, Limits};
 pub use intake::{Admission, Incoming};
 pub use queued::Queued;
 
-/// A lane stops taking inputs when this many rounds are not durable yet. Ticks may still write a little.
+/// While this many rounds are not durable, a lane takes inputs only with each tick. So heartbeats continue during a slow sync.
 pub const ROUNDS_IN_FLIGHT: usize = 64;
+/// At this number, it takes no inputs. Ticks may still write a little.
+pub const MAX_ROUNDS_IN_FLIGHT: usize = 320;
 
 /// The flow control of one lane. `R` is the destination of a reply.
 pub struct FlowControl<D, R> {
@@ -85,6 +87,11 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
     /// Whether a round takes inputs. If not, the lane waits for the disk.
     pub fn takes_inputs(&self) -> bool {
         self.intake.undurable_rounds() < ROUNDS_IN_FLIGHT
+    }
+
+    /// Like [`Self::takes_inputs`], for a round with a tick.
+    pub fn takes_inputs_with_tick(&self) -> bool {
+        self.intake.undurable_rounds() < MAX_ROUNDS_IN_FLIGHT
     }
 
     /// Passes the proof of a sync to the lane.

@@ -39,7 +39,7 @@ pub fn of_append(message: &PeerMessage) -> Option<usize> {
 }
 
 /// Returns the size of the entries and records that a round writes.
-pub(super) fn of_round(writes: &Writes) -> usize {
+pub fn of_round(writes: &Writes) -> usize {
     let sizes = writes.groups().iter().flat_map(|write| {
         let entries = write.entries.iter().map(|entry| RECORD_OVERHEAD_BYTES + entry.data.len());
         entries.chain(write.staged.iter().map(|staged| of_records(&staged.records)))

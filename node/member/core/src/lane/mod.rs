@@ -36,6 +36,7 @@ use annulus_types::id::{GroupId, MemberId, RequestId};
 
 use crate::changes;
 use crate::group::Configuration;
+use crate::health::{Rank, Ranking};
 use crate::lane::schedule::Schedule;
 use crate::lane::waiting_chunks::WaitingChunks;
 use crate::lane::watches::Watches;
@@ -137,6 +138,7 @@ pub struct Lane<S> {
     tombstones: BTreeMap<GroupId, GroupRecord>,
     /// Whether this member declines leadership.
     evicted: bool,
+    ranking: Arc<Ranking>,
     /// Whether partitions reject clients until they have finished a restore.
     awaits_restore: bool,
     /// Members that were found to have an older map.
@@ -195,6 +197,7 @@ impl<S: State> Lane<S> {
             map: None,
             tombstones: BTreeMap::new(),
             evicted: false,
+            ranking: Arc::default(),
             awaits_restore: false,
             outdated: Vec::new(),
             next_chunk: None,
@@ -215,6 +218,7 @@ impl<S: State> Lane<S> {
     fn add(&mut self, recovered: Recovering, life: Life, now: Instant) -> Result<(), Error> {
         let mut replica = Replica::new(self.settings.clone(), recovered, life, &self.state, now)?;
         replica.evict(self.evicted);
+        replica.set_ranking(&self.ranking);
         replica.await_restore(self.awaits_restore);
         replica.set_disk(self.disk.0, self.disk.1);
         let group = replica.group();
@@ -320,6 +324,19 @@ impl<S: State> Lane<S> {
         }
     }
 
+    /// Sets the ranks by which the next tick moves leaderships.
+    pub fn set_ranking(&mut self, ranking: &Arc<Ranking>) {
+        if !Arc::ptr_eq(&self.ranking, ranking) {
+            self.ranking = Arc::clone(ranking);
+            self.replicas.iter_mut().flatten().for_each(|replica| replica.set_ranking(ranking));
+        }
+    }
+
+    /// Returns the rank of this member.
+    pub fn rank(&self) -> Rank {
+        self.ranking.of(self.settings.member)
+    }
+
     /// Makes each partition reject clients until it has finished a restore.
     pub fn await_restore(&mut self, awaits: bool) {
         self.awaits_restore = awaits;
@@ -344,11 +361,13 @@ impl<S: State> Lane<S> {
     /// an error the round is incomplete, and the lane must not be used again.
     pub fn step(&mut self, now: Instant, input: Input) -> Result<(), Error> {
         match input {
-            Input::Request(request) if self.mode != Mode::Serving => {
+            Input::Request(request) if self.mode != Mode::Serving || self.rank() == Rank::Hung => {
                 self.round.replies.push((request.id, Reply::Refused(Refusal::NotLeader { leader: None })));
                 Ok(())
             }
             Input::Peer { .. } | Input::Tick if self.mode == Mode::Paused => Ok(()),
+            // The responses would collect in memory, and leaders would count on a replica that stores nothing.
+            Input::Peer { .. } if self.rank() == Rank::Hung => Ok(()),
             Input::Request(request) => self.request(now, request),
             Input::Peer { from, message } => self.peer(now, from, message),
             Input::Tick => self.tick(now),

@@ -113,4 +113,4 @@ impl Codec for Map {
 }
 
 /// The highest level that this release supports. It also supports all lower levels.
-pub const SUPPORTED: u16 = 15;
+pub const SUPPORTED: u16 = 16;

@@ -41,7 +41,7 @@ impl Replica {
                 self.note_leadership(cx, &ready);
                 self.requests.confirm_reads(&mut ready);
                 written |= self.collect_write(cx, &mut ready, &mut write)?;
-                self.collect_messages(cx, &mut ready, written);
+                self.collect_messages(cx, &mut ready, written.then_some(&write));
                 self.records.add_committed(&ready);
                 self.node.advance(ready);
                 self.apply(cx)?;
@@ -142,7 +142,10 @@ impl Replica {
         Ok(())
     }
 
-    fn collect_messages(&mut self, cx: &mut Context, ready: &mut Ready, written: bool) {
+    /// A heartbeat response does not wait for entries or a vote, because a slow disk would then end the lease and the quorum of its
+    /// leader. It only promises not to vote, and a replica keeps that promise after a restart. It does wait for a snapshot, because it ends
+    /// a repair.
+    fn collect_messages(&mut self, cx: &mut Context, ready: &mut Ready, write: Option<&GroupWrite>) {
         for message in ready.take_messages() {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.outgoing_snapshots.queue(cx, MemberId::new(message.to).expect("Raft sends to members"));
@@ -151,11 +154,13 @@ impl Replica {
                 cx.round.sends.push(send);
             }
         }
-        let gated = (written || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync);
+        let gates_all = write.is_some_and(GroupWrite::has_snapshot) || self.node.has_undurable_base();
+        let gated = (write.is_some() || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync);
         // Drop snapshot messages of a leader that stepped down in this round.
         for message in ready.take_persisted_messages().into_iter().filter(|m| is_sendable(m.get_msg_type())) {
+            let waits = gated && (gates_all || message.get_msg_type() != MessageType::MsgHeartbeatResponse);
             let send = self.complete_message(cx.now, message);
-            if gated { cx.round.gated.push(send) } else { cx.round.sends.push(send) }
+            if waits { cx.round.gated.push(send) } else { cx.round.sends.push(send) }
         }
     }
 

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId};
 
+use crate::health::Rank;
 use crate::message::PeerMessage;
 use crate::replica::checks::inspection::{Inspected, Inspection};
+use crate::replica::checks::repair;
 use crate::replica::error::Error;
 use crate::replica::pace::Purpose;
 use crate::replica::round::Context;
@@ -19,6 +21,12 @@ use crate::time::Instant;
 impl Replica {
     /// Advances time by `ticks` ticks. `first` is the lane's number of the first one.
     pub fn tick(&mut self, cx: &mut Context, first: u64, ticks: u32) {
+        // A usual transfer waits for responses, which the lane drops while its disk hangs.
+        if self.node.rank() == Rank::Hung
+            && let Some(message) = repair::resign(&mut self.node, &self.leadership)
+        {
+            cx.round.sends.push(self.complete_message(cx.now, message));
+        }
         let Self { node, records, leadership, .. } = self;
         records.notice_damage(cx.state);
         records.write_back_if_idle(cx.state);

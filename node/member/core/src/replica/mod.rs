@@ -44,6 +44,9 @@ mod waiting;
 mod watchers;
 mod write;
 
+use std::sync::Arc;
+
+use crate::health::Ranking;
 use crate::map::Map;
 use crate::map::level::MemberLevels;
 use crate::replica::checks::Checks;
@@ -151,6 +154,11 @@ impl Replica {
         if evicted {
             self.leadership.hand_over(&mut self.node);
         }
+    }
+
+    /// Sets the health of the members.
+    pub fn set_ranking(&mut self, ranking: &Arc<Ranking>) {
+        self.node.set_ranking(ranking);
     }
 
     /// Makes the replica reject clients until its partition has finished a restore.

@@ -28,6 +28,11 @@ pub struct GroupWrite {
 }
 
 impl GroupWrite {
+    /// Whether this write stages or installs a snapshot.
+    pub(super) fn has_snapshot(&self) -> bool {
+        !self.staged.is_empty() || self.installed.is_some()
+    }
+
     /// Creates an empty write.
     pub fn new(group: GroupId) -> Self {
         Self {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use annulus_types::id::{GroupId, MemberId};
 
+use crate::health::Rank;
 use crate::map::Map;
 
 /// The last known leader of each group. Lanes set it for local replicas, and replies set it for other groups. All threads of a member
@@ -47,33 +48,37 @@ pub trait View {
     fn member(&self) -> MemberId;
     /// Returns the cached leaders.
     fn leaders(&self) -> &LeaderCache;
-    /// Whether the link to another member is up.
+    /// Whether the link to another member is up, or has a relay.
     fn is_up(&self, member: MemberId) -> bool;
+    /// Returns the health of a member, which can be this one.
+    fn rank(&self, member: MemberId) -> Rank;
     /// Whether the store was recovered without this member.
     fn is_given_up(&self) -> bool;
+
+    /// Whether a member, which can be this one, replies to requests. If not, an attempt ends as not sent.
+    fn is_reachable(&self, member: MemberId) -> bool {
+        (member == self.member() || self.is_up(member)) && self.rank(member) != Rank::Hung
+    }
 
     /// Chooses the group's leader, or else a member that may know it. `attempt` rotates through the replicas. Returns `None` if the map
     /// has no such group.
     fn choose_target(&self, map: &Map, group: GroupId, is_stale_read: bool, attempt: usize) -> Option<MemberId> {
         let (replicas, preferred) = map.group(group)?;
         let (own, rotated) = (self.member(), || replicas[attempt % replicas.len()]);
-        let has_replica = replicas.contains(&own);
+        // A slow replica is late with its records and with the name of the leader.
+        let has_replica = replicas.contains(&own) && self.rank(own) < Rank::Slow;
         if has_replica && is_stale_read {
             // The local replica rejects the read if it is damaged.
             return Some(if attempt == 0 { own } else { rotated() });
         }
         Some(match self.leaders().get(group) {
-            Some(leader) if is_reachable(self, leader) => leader,
+            Some(leader) if self.is_reachable(leader) => leader,
             // The local replica is the first to learn of a new leader.
             _ if has_replica => own,
             None if attempt == 0 => preferred,
             _ => rotated(),
         })
     }
-}
-
-fn is_reachable(view: &(impl View + ?Sized), member: MemberId) -> bool {
-    member == view.member() || view.is_up(member)
 }
 
 /// Updates the cache after `responder` has not served a request. Returns whether its hint names a reachable leader.
@@ -84,14 +89,14 @@ pub(super) fn learn_from_hint(view: &impl View, group: GroupId, responder: Membe
     if responder != view.member() || leader.is_some() {
         learn(view, group, responder, leader);
     }
-    leader.is_some_and(|leader| is_reachable(view, leader))
+    leader.is_some_and(|leader| view.is_reachable(leader))
 }
 
 /// Records the leader according to `responder`. A third member stays in the cache while it is reachable, because a lane may have set it
 /// since the request was sent.
 pub(super) fn learn(view: &impl View, group: GroupId, responder: MemberId, leader: Option<MemberId>) {
     let cached = view.leaders().get(group);
-    let is_outdated = |cached| cached == responder || (leader.is_some() && !is_reachable(view, cached));
+    let is_outdated = |cached| cached == responder || (leader.is_some() && !view.is_reachable(cached));
     if cached != leader && cached.is_none_or(is_outdated) {
         view.leaders().replace(group, cached, leader);
     }

@@ -7,6 +7,7 @@ use annulus_types::key::{Consistency, Key};
 use bytes::Bytes;
 
 use super::*;
+use crate::health::{Rank, Ranking};
 use crate::map::{Map, Member, MemberState};
 use crate::partition::{Outcome, lock, txn};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
@@ -23,6 +24,7 @@ struct Fixture {
     replicas: Vec<MemberId>,
     leaders: LeaderCache,
     down: Vec<MemberId>,
+    ranking: Ranking,
     is_given_up: bool,
 }
 
@@ -37,6 +39,10 @@ impl View for Fixture {
 
     fn is_up(&self, member: MemberId) -> bool {
         member != self.member && !self.down.contains(&member)
+    }
+
+    fn rank(&self, member: MemberId) -> Rank {
+        self.ranking.of(member)
     }
 
     fn is_given_up(&self) -> bool {
@@ -61,7 +67,15 @@ impl Fixture {
         let replicas = map.group(GROUP).unwrap().0.to_vec();
         let member =
             map.members.iter().map(|member| member.id).find(|id| replicas.contains(id) == has_replica).unwrap();
-        Self { map, member, replicas, leaders: LeaderCache::new(9), down: Vec::new(), is_given_up: false }
+        Self {
+            map,
+            member,
+            replicas,
+            leaders: LeaderCache::new(9),
+            down: Vec::new(),
+            ranking: Ranking::default(),
+            is_given_up: false,
+        }
     }
 
     fn target(&self, route: &Route) -> MemberId {
@@ -227,4 +241,15 @@ fn a_member_outside_its_store_does_not_retry() {
     assert_eq!(view.attempt(&mut renew(), NOT_SENT, START), Next::Reply(no_replica.clone()));
     let view = Fixture { member: MemberId::new(9).unwrap(), ..Fixture::new(false) };
     assert_eq!(renew().target(Some(&view.map), &view), Err(no_replica));
+}
+
+#[test]
+fn a_member_with_a_hung_disk_does_not_wait_for_its_own_replica() {
+    let mut view = Fixture::new(true);
+    view.leaders.set(GROUP, Some(view.member));
+    view.ranking.ranks.insert(view.member, Rank::Hung);
+    for is_stale_read in [false, true] {
+        let targets = (0..3).filter_map(|attempt| view.choose_target(&view.map, GROUP, is_stale_read, attempt));
+        assert_eq!(targets.filter(|target| view.is_reachable(*target)).count(), 2);
+    }
 }

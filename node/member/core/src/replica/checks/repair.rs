@@ -29,7 +29,7 @@ use crate::replica::leadership::Leadership;
 use crate::replica::node::Node;
 use crate::time::Instant;
 
-/// Ends the leadership or the candidacy of a replica that has found damage. Returns the message that hands the leadership
+/// Ends the leadership or the candidacy of a replica whose disk is damaged or hangs. Returns the message that hands the leadership
 /// over. Without it, the followers would wait for their election timeout.
 pub fn resign(node: &mut Node, leadership: &Leadership) -> Option<Message> {
     let message = leadership.longest_log(node).filter(|_| node.leads()).map(|successor| Message {

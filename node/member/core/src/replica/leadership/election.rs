@@ -14,10 +14,11 @@
 use std::time::Duration;
 
 use annulus_types::id::MemberId;
-use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Message, MessageType};
+use raft::{CAMPAIGN_TRANSFER, StateRole};
 
 use crate::bugs::{Bug, planted};
+use crate::health::Rank;
 use crate::replica::node::Node;
 use crate::replica::records::Records;
 use crate::replica::settings::{HEARTBEAT_TICKS, Life};
@@ -44,6 +45,8 @@ pub struct Election {
     /// Term and leader of a request to take over that this replica could not follow yet.
     pending_transfer: Option<(u64, MemberId)>,
     evicted: bool,
+    /// Term and time of the latest requests for votes.
+    asked_for_votes: (u64, Instant),
 }
 
 impl Election {
@@ -61,6 +64,7 @@ impl Election {
             eager_until: None,
             pending_transfer: None,
             evicted: false,
+            asked_for_votes: (0, now),
         }
     }
 
@@ -83,6 +87,9 @@ impl Election {
     /// not to vote, because ticks replayed after a pause can predate the last heartbeat. It is also withheld while the
     /// log is not durable, which Raft requires of a candidate.
     pub fn tick(&mut self, node: &mut Node, records: &Records, now: Instant, number: u64) {
+        if node.raft().state == StateRole::Candidate && (self.asked_for_votes.0 != node.term() || !node.is_durable()) {
+            self.asked_for_votes = (node.term(), now);
+        }
         if !node.would_campaign() || self.may_campaign(node, records, now) {
             node.tick(number, |node| self.is_eager(node, now, number) && self.may_campaign(node, records, now));
         }
@@ -95,14 +102,19 @@ impl Election {
         self.eager_until.is_some() && number.is_multiple_of(HEARTBEAT_TICKS as u64)
     }
 
+    /// A member with a fault lets the others try first. A candidate waits for the votes from slow disks, which a new term would void.
     fn may_campaign(&self, node: &Node, records: &Records, now: Instant) -> bool {
-        now >= self.no_vote_until && self.is_ready_to_lead(node, records)
+        let delay = if node.rank() == Rank::Healthy { Duration::ZERO } else { node.election_timeout() };
+        let awaits_votes =
+            node.raft().state == StateRole::Candidate && now.since(self.asked_for_votes.1) < node.ranking().vote_time;
+        now >= self.no_vote_until + delay && !awaits_votes && self.is_ready_to_lead(node, records)
     }
 
     /// Returns whether this replica may campaign. With a log that is not durable or an outdated configuration, it could
-    /// win with the wrong votes. An evicted or damaged replica never campaigns.
+    /// win with the wrong votes. An evicted, damaged or hung replica never campaigns.
     fn is_ready_to_lead(&self, node: &Node, records: &Records) -> bool {
-        node.is_durable() && node.applied().index >= node.committed() && !self.evicted && !records.is_damaged()
+        let is_able = !self.evicted && !records.is_damaged() && node.rank() != Rank::Hung;
+        is_able && node.is_durable() && node.applied().index >= node.committed()
     }
 
     /// Returns whether Raft may get this message. It gets no request for a vote that the replica must not give, and a

@@ -1,4 +1,4 @@
-//! A leader's view of its followers: its lease, their disks and their damage. It decides when a follower is the better leader.
+//! A leader's view of its followers: its lease, their disks, their damage and their health. It decides when a follower is the better leader.
 //!
 //! [`election`] is the side of a follower. A leader also resigns if `reconfiguration` removes it, or if `checks` finds it damaged.
 
@@ -6,6 +6,7 @@ mod disk_space;
 pub mod election;
 mod lease;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use annulus_types::id::MemberId;
 use raft::ProgressState;
 
 use crate::bugs::{Bug, planted};
+use crate::health::Rank;
 use crate::replica::disk_state::DiskState;
 use crate::replica::leadership::disk_space::Disks;
 use crate::replica::leadership::lease::Lease;
@@ -21,6 +23,8 @@ use crate::time::Instant;
 
 /// Time for which a leader must be stable before it transfers leadership to the preferred leader.
 const SETTLED_AFTER: Duration = Duration::from_secs(3);
+/// Time between two attempts to hand over to a healthier member. The group accepts no writes during an attempt.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Timeout of a leadership transfer.
 const HANDING_OVER: Duration = Duration::from_millis(150);
 /// Maximum lag, in entries, at which a follower is given the leadership, or a learner is promoted.
@@ -173,15 +177,20 @@ impl Leadership {
         node.transfer(to);
     }
 
-    /// Picks the next leader among the voters that stay, respond and have caught up. Prefers a disk that is not full,
-    /// then the map's preferred leader, then the longest log.
-    pub fn successor(&self, node: &Node) -> Option<MemberId> {
+    /// Returns the other voters that stay, accept the leadership and have caught up.
+    fn candidates(&self, node: &Node) -> impl Iterator<Item = MemberId> {
         let voters = node.conf_state().voters.iter().copied().filter_map(MemberId::new);
         let willing =
             voters.filter(|id| *id != node.member() && Some(*id) != self.leaving && !self.declining.contains(id));
-        willing.filter(|id| self.has_caught_up(node, *id)).max_by_key(|id| {
-            let matched = node.peer(*id).map(|peer| peer.matched);
-            (!self.disks.is_known_full(node, *id), Some(*id) == self.preferred, matched, *id)
+        willing.filter(|id| self.has_caught_up(node, *id))
+    }
+
+    /// Picks the next leader. Prefers a disk that is not full, then a healthy member, then the map's preferred leader, then the
+    /// longest log.
+    pub fn successor(&self, node: &Node) -> Option<MemberId> {
+        self.candidates(node).max_by_key(|id| {
+            let (rank, matched) = (node.ranking().of(*id), node.peer(*id).map(|peer| peer.matched));
+            (!self.disks.is_known_full(node, *id), Reverse(rank), Some(*id) == self.preferred, matched, *id)
         })
     }
 
@@ -212,6 +221,7 @@ impl Leadership {
             self.hand_over(node);
         }
         self.hand_over_if_full(node);
+        self.hand_over_if_slow(node, now);
         self.hand_over_to_preferred(node, now);
     }
 
@@ -249,11 +259,31 @@ impl Leadership {
         }
     }
 
+    /// Transfers leadership to one of the healthiest followers, if this member is worse. The groups choose different ones.
+    fn hand_over_if_slow(&mut self, node: &mut Node, now: Instant) {
+        let is_due = node.leads() && !node.is_transferring() && now.since(self.leading_since) >= RETRY_AFTER;
+        if node.rank() == Rank::Healthy || !is_due {
+            return;
+        }
+        let is_better = |id: &MemberId| {
+            node.ranking().of(*id) < node.rank() && self.responds(node, now, *id) && !self.disks.is_fuller(node, *id)
+        };
+        let order = |id: &MemberId| (node.ranking().of(*id), Some(*id) != self.preferred);
+        let mut best: Vec<MemberId> = self.candidates(node).filter(is_better).collect();
+        let Some(first) = best.iter().map(order).min() else { return };
+        best.retain(|id| order(id) == first);
+        best.sort_unstable();
+        self.leading_since = now;
+        self.transfer(node, best[node.group().0 as usize % best.len()]);
+    }
+
     /// Transfers leadership to the preferred leader, once this leader is stable and the other has caught up. Raft sends it the
     /// remaining entries before the transfer.
     fn hand_over_to_preferred(&mut self, node: &mut Node, now: Instant) {
         let Some(preferred) = self.preferred.filter(|id| node.leads() && *id != node.member()) else { return };
-        let fits = !self.declining.contains(&preferred) && !self.disks.is_fuller(node, preferred);
+        let fits = !self.declining.contains(&preferred)
+            && !self.disks.is_fuller(node, preferred)
+            && node.ranking().of(preferred) == Rank::Healthy;
         if fits && now.since(self.leading_since) >= SETTLED_AFTER && self.has_caught_up(node, preferred) {
             self.leading_since = now;
             self.transfer(node, preferred);

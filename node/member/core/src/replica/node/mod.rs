@@ -9,6 +9,7 @@ mod stored_log;
 mod timeout;
 pub mod validate;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId};
@@ -18,6 +19,7 @@ use raft::{Progress, Raft, RawNode, Ready, SnapshotStatus, StateRole};
 
 use crate::bugs::{Bug, planted};
 use crate::group::{Configuration, LogPosition, Step, Tombstone};
+use crate::health::{Rank, Ranking};
 use crate::map::Map;
 use crate::replica::disk_state::DiskState;
 use crate::replica::error::Error;
@@ -44,11 +46,14 @@ pub struct Node {
     unsent_bytes: usize,
     /// The latest round with writes of this group, while it is not durable.
     undurable: Option<u64>,
+    /// The latest round that has created this replica or has a part of a snapshot, while it is not durable.
+    undurable_base: Option<u64>,
     /// The round that created this replica. Earlier rounds belong to its predecessor.
     created_in_round: u64,
     format_level: u16,
     disk: DiskState,
     free_bytes: u64,
+    ranking: Arc<Ranking>,
 }
 
 fn raft_config(settings: &Settings, applied: u64) -> raft::Config {
@@ -86,10 +91,12 @@ impl Node {
             aligned_in: 0,
             unsent_bytes: 0,
             undurable: None,
+            undurable_base: None,
             created_in_round: 0,
             format_level: 0,
             disk: DiskState::default(),
             free_bytes: 0,
+            ranking: Arc::default(),
         };
         node.reseed();
         node
@@ -133,6 +140,21 @@ impl Node {
     /// Sets how full the disk of this member is, and how many bytes are free.
     pub fn set_disk(&mut self, state: DiskState, free_bytes: u64) {
         (self.disk, self.free_bytes) = (state, free_bytes);
+    }
+
+    /// The health of the members.
+    pub fn ranking(&self) -> &Ranking {
+        &self.ranking
+    }
+
+    /// The health of this member.
+    pub fn rank(&self) -> Rank {
+        self.ranking.of(self.member())
+    }
+
+    /// Sets the health of the members.
+    pub fn set_ranking(&mut self, ranking: &Arc<Ranking>) {
+        self.ranking = Arc::clone(ranking);
     }
 
     /// Takes the format level and this replica's place in the order of elections from the map.
@@ -466,7 +488,7 @@ impl Node {
 impl Node {
     /// Marks the replica as first written in `round`. It sends nothing before that round is durable.
     pub fn begins_in(&mut self, round: u64) {
-        self.undurable = Some(round);
+        (self.undurable, self.undurable_base) = (Some(round), Some(round));
         self.created_in_round = round;
     }
 
@@ -513,6 +535,7 @@ impl Node {
     pub fn finish_round(&mut self, number: u64, write: Option<GroupWrite>, last_ready: Option<u64>, round: &mut Round) {
         if let Some(write) = write {
             self.undurable = Some(number);
+            self.undurable_base = write.has_snapshot().then_some(number).or(self.undurable_base);
             round.writes.push(write);
             round.readies.push((self.group, last_ready));
         } else if let (None, Some(ready)) = (self.undurable, last_ready) {
@@ -526,9 +549,8 @@ impl Node {
         if number < self.created_in_round {
             return false;
         }
-        if self.undurable.is_some_and(|undurable| undurable <= number) {
-            self.undurable = None;
-        }
+        self.undurable.take_if(|round| *round <= number);
+        self.undurable_base.take_if(|round| *round <= number);
         if let Some(ready) = ready {
             self.raw.on_persist_ready(ready);
             self.reseed();
@@ -539,6 +561,11 @@ impl Node {
     /// Whether an earlier round has writes of this group that are not durable.
     pub fn has_undurable_round(&self) -> bool {
         self.undurable.is_some()
+    }
+
+    /// Whether a round that is not durable has created this replica, or has a part of a snapshot.
+    pub fn has_undurable_base(&self) -> bool {
+        self.undurable_base.is_some()
     }
 
     /// Returns whether the whole log is durable, including entries that no round has taken yet.

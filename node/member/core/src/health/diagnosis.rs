@@ -1,0 +1,161 @@
+//! Decides whether this member has a fault, and when it may lead again.
+//!
+//! ```text
+//!  healthy ──much worse than a majority──▶ faulty ──the fault ends──▶ probation ──its time has passed──▶ healthy
+//!                                            ▲────────── a fault ────────┘
+//! ```
+//!
+//! The probation doubles each time that the member gets a fault after one.
+//!
+//! # Why load does not count as a fault
+//!
+//! The leader of a busy partition needs more CPU time and more reads than its followers. Its successor would be just as slow. So another
+//! member counts as faster only if it uses about as much CPU time, and if it has not given up its own leaderships.
+
+use std::time::Duration;
+
+use crate::bugs::{Bug, planted, tunable};
+use crate::health::meter::Sample;
+use crate::health::vitals::{Cause, Fault, Measurements, Vitals};
+use crate::time::Instant;
+
+/// A member is slow if it needs this multiple of the time of the others.
+const FACTOR: u32 = 4;
+/// Time for which it must be slow. If all members become slow together, their vitals show that before.
+const SLOW_FOR: Duration = Duration::from_secs(3);
+/// Each cause of slowness, with the time below which no member is slow. A starved CPU also slows down syncs, so it is first.
+const THRESHOLDS: [(Cause, Duration); 3] = [
+    (Cause::StarvedCpu, Duration::from_millis(25)),
+    (Cause::SlowDisk, Duration::from_millis(40)),
+    (Cause::SlowReads, Duration::from_millis(40)),
+];
+/// Age of a sync or read from which a disk hangs: if other members can do its work, and in any case.
+const HUNG_AFTER: Duration = Duration::from_secs(2);
+const ALWAYS_HUNG_AFTER: Duration = Duration::from_secs(10);
+/// Number of pauses that a member must have more than the others. Their vitals can lack one pause of the whole machine.
+const EXTRA_PAUSES: u32 = 2;
+/// Time for which a pause or a starved CPU counts as a current fault. Without its clients, a starved member seems to recover.
+const CPU_FAULT_LASTS: Duration = Duration::from_secs(10);
+const FIRST_PROBATION: Duration = Duration::from_secs(10);
+const MAX_PROBATION: Duration = Duration::from_secs(600);
+/// Time without a fault after which the next probation is short again.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(1800);
+
+/// The facts from which a member judges itself.
+pub(super) struct Evidence<'a> {
+    pub(super) sample: Sample,
+    pub(super) own: Measurements,
+    /// The recent vitals of the other members.
+    pub(super) others: &'a [&'a Vitals],
+    /// Whether a group has a majority without this member.
+    pub(super) is_redundant: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Diagnosis {
+    fault: Option<Fault>,
+    /// Last time at which the fault was seen.
+    seen_at: Instant,
+    /// Whether a majority was better during this fault. Otherwise it ends without a probation.
+    was_worse: bool,
+    probation: Duration,
+    /// For each row of `THRESHOLDS`, the time since which this member is slower than a majority.
+    slow_since: [Option<Instant>; 3],
+}
+
+impl Diagnosis {
+    /// Returns the fault of this member.
+    pub(super) fn update(&mut self, now: Instant, evidence: &Evidence) -> Option<Fault> {
+        let slow = self.find_slowness(now, evidence);
+        if let Some((cause, took)) = self.find_hung_disk(evidence).or(slow).or_else(|| evidence.find_pauses()) {
+            let is_worse = cause != Cause::HungDisk || !self.has(cause) && evidence.hangs_alone();
+            if is_worse && !std::mem::replace(&mut self.was_worse, true) {
+                let is_relapse = now.since(self.seen_at) < FORGOTTEN_AFTER;
+                let doubled = if is_relapse { 2 * self.probation } else { Duration::ZERO };
+                self.probation = doubled.clamp(FIRST_PROBATION, tunable(MAX_PROBATION, 2 * FIRST_PROBATION));
+            }
+            (self.fault, self.seen_at) = (Some(Fault { cause, took, probation: None }), now);
+        } else if let Some(fault) = &mut self.fault {
+            let is_cpu = matches!(fault.cause, Cause::StarvedCpu | Cause::Pauses);
+            let ended = if is_cpu { self.seen_at + CPU_FAULT_LASTS } else { self.seen_at };
+            fault.probation = (now >= ended).then(|| (ended + self.probation).since(now));
+            if !self.was_worse || now >= ended + self.probation || planted(Bug::NoProbation) {
+                (self.fault, self.was_worse) = (None, false);
+            }
+        }
+        self.fault
+    }
+
+    fn has(&self, cause: Cause) -> bool {
+        self.fault.and_then(Fault::current_cause) == Some(cause)
+    }
+
+    fn find_hung_disk(&self, evidence: &Evidence) -> Option<(Cause, Duration)> {
+        let age = evidence.own.unfinished;
+        let is_hung =
+            age >= ALWAYS_HUNG_AFTER || age >= HUNG_AFTER && (self.has(Cause::HungDisk) || evidence.hangs_alone());
+        (is_hung && !planted(Bug::HungDiskIgnored)).then_some((Cause::HungDisk, age))
+    }
+
+    fn find_slowness(&mut self, now: Instant, evidence: &Evidence) -> Option<(Cause, Duration)> {
+        let mut found = None;
+        for (row, (cause, threshold)) in THRESHOLDS.into_iter().enumerate() {
+            let (took, latest) = evidence.own_times(cause);
+            let is_slow = took >= threshold && is_majority(evidence.compare(cause, took / FACTOR));
+            let since = self.slow_since[row].or(Some(now)).filter(|_| is_slow);
+            self.slow_since[row] = since;
+            // In a quiet store, one slow sync is the median for seconds.
+            let begins = latest >= threshold && since.is_some_and(|since| now.since(since) >= SLOW_FOR);
+            // The conditions are weaker, so that the fault neither comes and goes, nor ends when another member fails.
+            let continues = self.has(cause)
+                && took >= threshold / 2
+                && evidence.compare(cause, took / 2).any(|is_faster| is_faster);
+            found = found.or((begins || continues).then_some((cause, took)));
+        }
+        found
+    }
+}
+
+impl Evidence<'_> {
+    /// Returns the usual and the latest time of this member.
+    fn own_times(&self, cause: Cause) -> (Duration, Duration) {
+        match cause {
+            Cause::StarvedCpu => (self.own.cpu_wait, self.sample.cpu_wait),
+            Cause::SlowReads => (self.own.read.unwrap_or_default(), self.sample.read.unwrap_or_default()),
+            _ => (self.own.sync.unwrap_or_default(), self.sample.sync.unwrap_or_default()),
+        }
+    }
+
+    /// Returns for each member with a measurement whether it needs at most `limit`.
+    fn compare(&self, cause: Cause, limit: Duration) -> impl Iterator<Item = bool> {
+        self.others.iter().filter_map(move |Vitals { measurements: other, fault, .. }| {
+            Some(match cause {
+                _ if planted(Bug::SlowWithoutComparison) => true,
+                Cause::StarvedCpu => {
+                    fault.is_none() && other.cpu_wait <= limit && other.cpu_used >= self.own.cpu_used * 4 / 5
+                }
+                // Followers read little, so their syncs must show the speed of their disks.
+                Cause::SlowReads => fault.is_none() && other.read.max(other.sync).unwrap_or_default() <= limit,
+                _ => other.sync?.max(other.unfinished) <= limit,
+            })
+        })
+    }
+
+    fn hangs_alone(&self) -> bool {
+        let times = self.others.iter().map(|vitals| vitals.measurements);
+        let times = times.map(|other| other.unfinished.max(other.sync.unwrap_or_default()));
+        self.is_redundant && is_majority(times.map(|time| time <= self.own.unfinished / FACTOR))
+    }
+
+    fn find_pauses(&self) -> Option<(Cause, Duration)> {
+        let most = self.own.pauses.checked_sub(EXTRA_PAUSES).filter(|_| self.sample.is_pause())?;
+        let has_fewer = self.others.iter().map(|other| other.measurements.pauses <= most.min(self.own.pauses / 2));
+        is_majority(has_fewer).then_some((Cause::Pauses, self.sample.cpu_wait))
+    }
+}
+
+/// Whether the better members are a majority of the compared ones and this one.
+fn is_majority(is_better: impl Iterator<Item = bool>) -> bool {
+    let (better, all) = is_better.fold((0, 1), |(better, all), is_better| (better + usize::from(is_better), all + 1));
+    better > all / 2
+}

@@ -1,0 +1,92 @@
+//! Summarises the samples of the last seconds.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::health::vitals::Measurements;
+use crate::time::Instant;
+
+/// Time between two samples. It is shorter than the 100 ms after which Linux gives a throttled process new CPU time.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// Age up to which the samples of the disk count.
+const DISK_WINDOW: Duration = Duration::from_secs(5);
+/// Number of samples of the CPU that count. After a pause, a period would have too few.
+const CPU_SAMPLES: u32 = 60;
+/// A timer that is late by this time shows a pause of the process.
+const PAUSE: Duration = Duration::from_millis(400);
+const PAUSE_WINDOW: Duration = Duration::from_secs(120);
+
+/// The measurements of a runtime since its previous sample.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Sample {
+    /// Mean time of the syncs of the WALs that have finished.
+    pub sync: Option<Duration>,
+    /// Time of the slowest read that has finished.
+    pub read: Option<Duration>,
+    /// Age of the oldest unfinished sync or read.
+    pub unfinished: Duration,
+    /// Delay of the timer of this sample.
+    pub cpu_wait: Duration,
+    pub cpu_used: Duration,
+}
+
+impl Sample {
+    /// Whether the process has just continued after a pause.
+    pub(super) fn is_pause(&self) -> bool {
+        self.cpu_wait >= PAUSE
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    syncs: Window,
+    reads: Window,
+    latest: VecDeque<Sample>,
+    /// The end of each pause.
+    pauses: VecDeque<Instant>,
+}
+
+impl Meter {
+    /// Adds a sample. Removes the time of the last pause from it, because the disk has not caused that.
+    pub(super) fn add(&mut self, now: Instant, sample: &mut Sample) -> Measurements {
+        self.pauses.extend(sample.is_pause().then_some(now));
+        while self.pauses.pop_front_if(|at| now.since(*at) >= PAUSE_WINDOW).is_some() {}
+        if let Some(running) = self.pauses.back().map(|at| now.since(*at)) {
+            sample.sync = sample.sync.map(|time| time.min(running));
+            sample.read = sample.read.map(|time| time.min(running));
+            sample.unfinished = sample.unfinished.min(running);
+        }
+        self.latest.truncate(CPU_SAMPLES as usize - 1);
+        self.latest.push_front(*sample);
+        let sum = |of: fn(&Sample) -> Duration| self.latest.iter().map(of).sum::<Duration>();
+        Measurements {
+            sync: self.syncs.add(now, sample.sync),
+            read: self.reads.add(now, sample.read),
+            unfinished: sample.unfinished,
+            cpu_wait: sum(|sample| sample.cpu_wait.min(PAUSE)) / CPU_SAMPLES,
+            cpu_used: sum(|sample| sample.cpu_used)
+                .div_f64(sum(|sample| SAMPLE_INTERVAL + sample.cpu_wait).as_secs_f64()),
+            pauses: u32::try_from(self.pauses.len()).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Window {
+    samples: VecDeque<(Instant, Duration)>,
+    sorted: Vec<Duration>,
+}
+
+impl Window {
+    /// Adds a sample, and returns the median.
+    fn add(&mut self, now: Instant, sample: Option<Duration>) -> Option<Duration> {
+        while let Some((_, old)) = self.samples.pop_front_if(|(at, _)| now.since(*at) >= DISK_WINDOW) {
+            self.sorted.remove(self.sorted.partition_point(|time| *time < old));
+        }
+        if let Some(new) = sample {
+            self.samples.push_back((now, new));
+            self.sorted.insert(self.sorted.partition_point(|time| *time < new), new);
+        }
+        self.sorted.get(self.sorted.len() / 2).copied()
+    }
+}

@@ -1,0 +1,46 @@
+//! The health of all members, as far as lanes need it to choose leaders.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use annulus_types::id::MemberId;
+
+use crate::health::vitals::{Cause, Fault};
+
+/// The fitness of a member to lead, from the best to the worst. A leader hands over to a follower with a better rank.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Rank {
+    #[default]
+    Healthy,
+    Probation,
+    Slow,
+    /// Its replicas take no requests and no messages.
+    Hung,
+}
+
+impl Rank {
+    pub(super) fn of(fault: Option<Fault>) -> Self {
+        match fault.map(Fault::current_cause) {
+            None => Self::Healthy,
+            Some(None) => Self::Probation,
+            Some(Some(Cause::HungDisk)) => Self::Hung,
+            Some(Some(_)) => Self::Slow,
+        }
+    }
+}
+
+/// The ranks of all members.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Ranking {
+    /// The members that are not healthy.
+    pub ranks: BTreeMap<MemberId, Rank>,
+    /// Time that the slowest member may need to store a vote.
+    pub vote_time: Duration,
+}
+
+impl Ranking {
+    /// Returns the rank of a member.
+    pub fn of(&self, member: MemberId) -> Rank {
+        self.ranks.get(&member).copied().unwrap_or_default()
+    }
+}

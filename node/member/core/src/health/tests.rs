@@ -1,0 +1,152 @@
+//! Monitors that exchange their vitals without delay. The simulator has them together with lanes and clients.
+
+use std::time::Duration;
+
+use super::*;
+use crate::map::Map;
+use crate::membership::tests::{id, map};
+use crate::time::Instant;
+
+struct Store {
+    map: Map,
+    now: Instant,
+    monitors: Vec<Monitor>,
+    /// Pairs of members without a link, each in ascending order.
+    cut: Vec<[u64; 2]>,
+}
+
+fn ms(time: u64) -> Duration {
+    Duration::from_millis(time)
+}
+
+fn syncs(time_ms: u64) -> Sample {
+    Sample { sync: Some(ms(time_ms)), ..Sample::default() }
+}
+
+fn cpu(wait_ms: u64, used_ms: u64) -> Sample {
+    Sample { cpu_wait: ms(wait_ms), cpu_used: ms(used_ms), ..Sample::default() }
+}
+
+fn unfinished(age_ms: u64) -> Sample {
+    Sample { unfinished: ms(age_ms), ..Sample::default() }
+}
+
+impl Store {
+    fn new() -> Self {
+        let map = Map { level: HEALTH_LEVEL, ..map(1, 1, &[1, 2, 3]) };
+        let monitors = [1, 2, 3].map(|member| Monitor::new(id(member))).into();
+        let mut store = Self { map, now: Instant(0), monitors, cut: Vec::new() };
+        store.run(6000, [Sample::default(); 3]);
+        store
+    }
+
+    /// Repeats these samples, and returns the ranks that the third member knows.
+    fn run(&mut self, time_ms: u64, samples: [Sample; 3]) -> [Rank; 3] {
+        let passes = |one: u64, other: u64| !self.cut.contains(&[one.min(other), one.max(other)]);
+        for _ in 0..time_ms / 50 {
+            self.now = self.now + SAMPLE_INTERVAL;
+            for (from, sample) in (1..).zip(samples) {
+                let monitor = &mut self.monitors[from as usize - 1];
+                let update = monitor.sample(self.now, sample, &self.map, |to| passes(from, to.get()));
+                monitor.check();
+                let vitals = monitor.vitals().clone();
+                for (to, path) in update.sends {
+                    let relay = if let Path::Through(relay) = path { relay.get() } else { from };
+                    if passes(from, relay) && passes(relay, to.get()) {
+                        self.monitors[to.get() as usize - 1].receive(self.now, id(from), path, vitals.clone());
+                    }
+                }
+            }
+        }
+        [1, 2, 3].map(|member| self.monitors[2].ranking().of(id(member)))
+    }
+}
+
+const HEALTHY: [Rank; 3] = [Rank::Healthy; 3];
+
+#[test]
+fn a_disk_is_slow_only_if_clients_feel_it_and_a_majority_is_much_faster() {
+    for times in [[30, 1, 1], [400, 400, 400], [400, 400, 1], [400, 150, 150]] {
+        assert_eq!(Store::new().run(20_000, times.map(syncs)), HEALTHY, "{times:?}");
+    }
+    assert_eq!(Store::new().run(4000, [400, 90, 1].map(syncs)), [Rank::Slow, Rank::Healthy, Rank::Healthy]);
+}
+
+#[test]
+fn one_slow_sync_in_a_quiet_store_is_no_fault() {
+    let mut store = Store::new();
+    store.run(50, [900, 1, 1].map(syncs));
+    assert_eq!(store.run(6000, [Sample::default(); 3]), HEALTHY);
+}
+
+#[test]
+fn the_probation_doubles_with_each_relapse_and_is_short_again_after_a_long_time() {
+    let mut store = Store::new();
+    let probations = [0, 0, 0, 0, 0, 0, 0, 0, 1_800_000].map(|healthy_ms| {
+        store.run(healthy_ms, [Sample::default(); 3]);
+        assert_eq!(store.run(50, [2000, 0, 0].map(unfinished))[0], Rank::Hung);
+        (1..1000).find(|_| store.run(1000, [Sample::default(); 3]) == HEALTHY).unwrap()
+    });
+    assert_eq!(probations, [10, 20, 40, 80, 160, 320, 600, 600, 10]);
+}
+
+#[test]
+fn disks_that_hang_together_are_reported_later_and_have_no_probation() {
+    let mut store = Store::new();
+    for age_ms in (0..10_000).step_by(50) {
+        assert_eq!(store.run(50, [unfinished(age_ms); 3]), HEALTHY);
+    }
+    assert_eq!(store.run(50, [unfinished(10_000); 3]), [Rank::Hung; 3]);
+    store.run(50, [0, 0, 10_050].map(unfinished));
+    assert_eq!(store.run(50, [Sample::default(); 3]), HEALTHY);
+}
+
+#[test]
+fn a_disk_gets_more_time_if_no_group_can_continue_without_it() {
+    let mut store = Store::new();
+    store.map.replication_factor = 1;
+    assert_eq!(store.run(50, [9000, 0, 0].map(unfinished)), HEALTHY);
+}
+
+#[test]
+fn a_member_that_waits_for_the_cpu_because_it_does_more_work_is_not_starved() {
+    assert_eq!(Store::new().run(20_000, [cpu(50, 50), cpu(0, 15), cpu(0, 15)]), HEALTHY);
+    let mut store = Store::new();
+    assert_eq!(store.run(6000, [cpu(50, 1), cpu(0, 15), cpu(0, 15)])[0], Rank::Slow);
+    assert_eq!(store.monitors[0].obstacle(store.now).map(|fault| fault.cause), Some(Cause::StarvedCpu));
+    let ranks = store.run(6000, [cpu(0, 15), cpu(50, 1), cpu(0, 15)]);
+    assert_eq!(ranks[1], Rank::Healthy, "it may be slow because it has got the leaderships of the first");
+}
+
+#[test]
+fn the_second_pause_is_a_fault_unless_the_whole_machine_pauses() {
+    let pause = |store: &mut Store, times: [u64; 3]| {
+        // A sync that was running during the pause is as old as the pause.
+        store.run(50, times.map(|time| Sample { unfinished: ms(time), ..cpu(time, 0) }));
+        store.run(4000, [Sample::default(); 3])
+    };
+    let (mut alone, mut together) = (Store::new(), Store::new());
+    assert_eq!([(); 2].map(|()| pause(&mut alone, [15_000, 0, 0])[0]), [Rank::Healthy, Rank::Slow]);
+    assert_eq!([(); 5].map(|()| pause(&mut together, [15_000; 3])), [HEALTHY; 5]);
+}
+
+#[test]
+fn a_cut_link_has_a_relay_until_it_is_up_or_its_other_end_is_lost() {
+    let mut store = Store::new();
+    for later in [vec![], vec![[1, 2], [2, 3]]] {
+        store.cut = vec![[1, 2]];
+        store.run(500, [Sample::default(); 3]);
+        assert_eq!(store.monitors[0].paths(), &Paths::from([(id(2), Relay { through: id(3), is_confirmed: true })]));
+        store.run(4000, [Sample::default(); 3]);
+        assert_eq!(store.monitors[2].links_down(store.now), [(id(1), id(2))].into());
+        store.cut = later;
+        store.run(2500, [Sample::default(); 3]);
+        assert!(store.monitors.iter().all(|it| it.paths().is_empty() && it.links_down(store.now).is_empty()));
+    }
+}
+
+#[test]
+fn older_releases_get_no_vitals() {
+    let map = Map { level: HEALTH_LEVEL - 1, ..map(1, 1, &[1, 2, 3]) };
+    assert_eq!(Monitor::new(id(1)).sample(Instant(1), syncs(1), &map, |_| true), Update::default());
+}
