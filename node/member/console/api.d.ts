@@ -116,6 +116,7 @@ export interface SlowRequest extends Field<'name'> {
   consensus_ms: number;
   disk_ms: number;
   holds_ms: number;
+  waited_for?: string;
   traceparent?: string;
 }
 

@@ -18,6 +18,7 @@ Times are in milliseconds:
   consensus  the wait for a majority of the replicas, or for a leader
   disk       the wait for the leader's disk
   holds      the wait for a key or lock that a transaction holds
+`member` has received the request. `waited for` names another member that was slow to reply.
 See docs/incidents.md")]
 pub struct Arguments {
     /// Maximum number of requests
@@ -44,6 +45,7 @@ pub(crate) async fn run(source: &impl Source, Arguments { limit, output }: &Argu
         "member",
         "client",
         "traceparent",
+        "waited for",
     ];
     let rows = Vec::from_iter(requests.iter().map(row));
     report.print(*output, |_| if rows.is_empty() { Vec::new() } else { table(&head, &[1, 2, 3, 4, 5], &rows) })?;
@@ -70,6 +72,7 @@ fn row(request: &SlowRequest) -> Vec<String> {
         cells::text(&request.member),
         cells::client(request.client.as_ref()),
         cells::text(request.traceparent.as_deref().unwrap_or("-")),
+        cells::text(request.waited_for.as_deref().unwrap_or("-")),
     ]);
     row
 }

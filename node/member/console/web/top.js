@@ -98,6 +98,11 @@ function topCard({ list, title, column, isWide = false, none }, rows, pager, own
   return rows.length > 0 ? card(title, undefined, content) : card(title, none);
 }
 
+/** @param {SlowRequest} request */
+function membersText(request) {
+  return request.waited_for ? `${request.member} → ${request.waited_for}` : request.member;
+}
+
 /** @param {SlowRequest[]} requests */
 function slowTable(requests) {
   const phases = PHASES.map((phase) => ({
@@ -106,7 +111,7 @@ function slowTable(requests) {
     cell: (/** @type {SlowRequest} */ row) => latency(row[phase.field]),
   }));
   return table('Slow requests', requests, (row) => ({ key: `${row.time} ${row.member} ${row.total_ms}` }), [
-    { title: 'Time', class: 'tight', cell: (row) => [timeView(row.time), h('small', row.member)] },
+    { title: 'Time', class: 'tight', cell: (row) => [timeView(row.time), h('small', membersText(row))] },
     { title: 'Request', cell: requestCell },
     { title: 'Client', class: 'wide', cell: (row) => clientView(row.client) },
     { title: 'Total', class: 'gauge short', cell: totalCell },

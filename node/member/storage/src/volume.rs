@@ -16,7 +16,7 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use annulus_core::flow::CheckpointSpace;
 use annulus_core::lane::DiskState;
@@ -63,6 +63,9 @@ impl WeakVolume {
     }
 }
 
+/// Runs a read of this number of bytes, and returns its result.
+type ReadTimer = Box<dyn Fn(usize, &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> + Send + Sync>;
+
 struct Shared {
     disk: Arc<dyn Disk>,
     reserve: Mutex<Option<Box<dyn DiskFile>>>,
@@ -82,6 +85,7 @@ struct Shared {
     reusable: AtomicU64,
     lanes: AtomicU64,
     was_full: AtomicBool,
+    read_timer: OnceLock<ReadTimer>,
 }
 
 impl fmt::Debug for Volume {
@@ -109,6 +113,7 @@ impl Volume {
             reusable: AtomicU64::new(0),
             lanes: AtomicU64::new(0),
             was_full: AtomicBool::new(false),
+            read_timer: OnceLock::new(),
         }));
         volume.0.find_reserve();
         volume.tend();
@@ -125,6 +130,11 @@ impl Volume {
     pub fn tend(&self) {
         self.0.measure();
         self.0.fill_reserve();
+    }
+
+    /// Runs all further reads through `timer`. Only the first call has an effect.
+    pub fn measure_reads(&self, timer: ReadTimer) {
+        self.0.read_timer.get_or_init(|| timer);
     }
 
     /// The volume, without keeping it open.
@@ -388,7 +398,10 @@ impl fmt::Debug for VolumeFile {
 
 impl DiskFile for VolumeFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(offset, buffer)
+        match self.volume.read_timer.get() {
+            Some(timer) => timer(buffer.len(), &mut || self.file.read_at(offset, buffer)),
+            None => self.file.read_at(offset, buffer),
+        }
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -143,6 +143,9 @@ pub struct SlowRequest {
     pub disk_ms: f64,
     /// Wait for a key or a lock that a transaction holds.
     pub holds_ms: f64,
+    /// The other member for which it has waited longest. Omitted if no such wait took a quarter of its time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waited_for: Option<String>,
     /// The header of W3C Trace Context.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traceparent: Option<String>,

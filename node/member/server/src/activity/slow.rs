@@ -64,6 +64,7 @@ impl SlowLog {
                 consensus_ms,
                 disk_ms,
                 holds_ms,
+                waited_for = request.waited_for,
                 traceparent,
                 "a request was slow"
             );

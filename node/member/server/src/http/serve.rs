@@ -155,7 +155,8 @@ impl<R: Router + 'static> Edge<R> {
             let problem = upload::discard(&parts, &mut body, problem).await;
             result = EventSource::of(route, &parts).report(problem);
         }
-        let mut response = exchange.finish(result, self.resources.is_leaving() || gate.certificate_expires_soon());
+        let is_last = self.resources.is_leaving() || gate.certificate_expires_soon();
+        let mut response = exchange.finish(result, gate.shed(&*self.router, connection) || is_last);
         if let Some(origins) = origins {
             cors::allow(origins, &parts, response.headers_mut());
         }

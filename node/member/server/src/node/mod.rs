@@ -9,9 +9,11 @@
 mod addresses;
 mod collector;
 mod disk_space;
+mod faults;
 pub mod integrity;
 mod io;
 pub mod membership;
+mod monitor;
 mod quarantine;
 mod rejoin;
 mod routing;

@@ -6,12 +6,15 @@ use std::borrow::Cow;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use annulus_api::check::Integrity;
+use annulus_api::fault::Fault;
 use annulus_core::flow::payload;
 use annulus_core::frame::{FrameWriter, Item, Ticket};
+use annulus_core::health::Rank;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
@@ -25,6 +28,7 @@ use http::{Method, StatusCode};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use super::faults;
 use super::integrity::IntegrityReader;
 use super::membership::Membership;
 use crate::admin_calls::call::Call;
@@ -80,12 +84,24 @@ impl View for NodeParts {
         self.links.is_up(member)
     }
 
+    fn rank(&self, member: MemberId) -> Rank {
+        self.shared.health.rank(member)
+    }
+
     fn is_given_up(&self) -> bool {
         self.shared.phase() == Phase::GivenUp
     }
 }
 
 impl NodeRouter {
+    /// Records an attempt at another member, for the list of slow requests.
+    fn note_wait(&self, member: MemberId, since: Instant) {
+        if member != self.parts.shared.member {
+            let name = || Some(self.map()?.member(member)?.name.clone());
+            timing::add_wait(self.parts.clock.now().since(since), name);
+        }
+    }
+
     /// Sends a request once. Only a local lane needs its own copy of the operation.
     fn attempt(
         &self,
@@ -95,6 +111,9 @@ impl NodeRouter {
         now: Instant,
         deadline: Instant,
     ) -> Attempt<'_> {
+        if !self.parts.is_reachable(member) {
+            return Attempt::NotSent;
+        }
         let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
         if target == Target::Here
             && let Some(reply) = self.lanes.get(self.parts.shared.lane_of(group), group, &operation)
@@ -110,7 +129,7 @@ impl NodeRouter {
         let until = deadline + REPLY_GRACE;
         let (waiting, receiver) = match target {
             Target::Here => {
-                let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: None, until });
+                let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, member, until });
                 let reply_to = ReplyTo::Local(waiting.number());
                 let input = LaneInput::Request { group, operation: operation.into_owned(), deadline, reply_to };
                 if self.lanes.send(self.parts.shared.lane_of(group), input).is_err() {
@@ -123,12 +142,12 @@ impl NodeRouter {
                 if bytes.is_some_and(|bytes| !self.parts.links.has_room_to_forward(member, bytes)) {
                     return Attempt::Busy;
                 }
-                let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: Some(member), until });
+                let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, member, until });
                 let timeout_ms = u32::try_from(deadline.since(now).as_millis()).unwrap_or(u32::MAX);
                 let ticket = Ticket { life: self.parts.shared.life, number: waiting.number() };
                 let mut frame = FrameWriter::default();
                 frame.push_forward(ticket, group, timeout_ms, &operation);
-                if !self.parts.links.is_up(member) || !self.parts.links.send(member, frame.finish()) {
+                if !self.parts.links.send(member, frame.finish()) {
                     return Attempt::NotSent;
                 }
                 (waiting, receiver)
@@ -153,6 +172,7 @@ impl Router for NodeRouter {
                 };
                 let timed = timing::current();
                 let reply = self.attempt(member, group, Cow::Borrowed(&operation), now, deadline).await;
+                self.note_wait(member, now);
                 let lacks_leader = matches!(
                     reply,
                     Reply::OutcomeUnknown(_)
@@ -180,7 +200,9 @@ impl Router for NodeRouter {
 
     async fn submit_to(&self, member: MemberId, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
         let now = self.parts.clock.now();
-        self.attempt(member, group, Cow::Owned(operation), now, now + timeout).await
+        let reply = self.attempt(member, group, Cow::Owned(operation), now, now + timeout).await;
+        self.note_wait(member, now);
+        reply
     }
 
     fn lane_of_read(&self, map: &Map, group: GroupId, consistency: Consistency) -> Option<(MemberId, usize)> {
@@ -196,7 +218,7 @@ impl Router for NodeRouter {
     fn leadership(&self, map: &Map, group: GroupId) -> Leadership {
         let NodeParts { shared, links, clock, .. } = &self.parts;
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
-        if voters.contains(&shared.member) {
+        if voters.contains(&shared.member) && self.parts.is_reachable(shared.member) {
             // The local replica knows whether it has a leader.
             return shared.leader(group).map_or(Leadership::Leaderless, Leadership::Led);
         }
@@ -218,6 +240,18 @@ impl Router for NodeRouter {
 
     fn integrity(&self) -> Option<Integrity> {
         Some(self.parts.integrity.status())
+    }
+
+    fn faults(&self) -> Vec<Fault> {
+        faults::list(&self.parts.shared, self.parts.clock.now())
+    }
+
+    fn sheds_clients(&self) -> bool {
+        self.parts.shared.health.sheds_clients.load(Ordering::Relaxed)
+    }
+
+    fn relay(&self, member: MemberId) -> Option<MemberId> {
+        self.parts.links.relay(member).map(|relay| relay.through)
     }
 
     fn status(&self) -> NodeStatus {
@@ -292,7 +326,7 @@ enum Attempt<'a> {
     Served(Option<Reply>),
     /// The queue of the lane or the link has no room.
     Busy,
-    /// The link has not accepted the frame.
+    /// The member is not reachable, or the link has not accepted the frame.
     NotSent,
 }
 

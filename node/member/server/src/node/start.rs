@@ -20,12 +20,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::collector::NodeCollector;
+use super::disk_space::DiskGauge;
 use super::integrity::IntegrityReader;
 use super::io::{IoThread, Work, local_runtime};
 use super::membership::{MemberInfo, Membership};
+use super::monitor::MonitorThread;
 use super::quarantine::{self, handle_damage};
 use super::routing::{NodeParts, NodeRouter};
-use super::{addresses, rejoin};
+use super::{addresses, faults, rejoin};
 use crate::activity::Activity;
 use crate::budgets::Budgets;
 use crate::causes::with_causes;
@@ -264,7 +266,7 @@ async fn serve(
     let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED_QUEUE);
     let outputs = LaneOutputs { links: &links, replies: &replies, maps: &map_sender, abandoned: &abandoned_sender };
     let lanes = spawn_lanes(&config, &volume, &shared, clock, &outputs)?;
-    let (info, disk) = (MemberInfo::from(&config), Arc::clone(&volume.disk));
+    let (info, disk) = (start_measuring(&config, &shared, clock, &outputs)?, Arc::clone(&volume.disk));
     let membership =
         Membership::new(volume.disk, volume.identity, info.clone(), Arc::clone(&shared), links.clone(), lanes.clone());
     let lanes: Arc<[LaneHandle]> = lanes.into();
@@ -321,6 +323,18 @@ fn log_start(identity: &Identity, config: &Config) {
     tracing::info!(
         member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes, "starting"
     );
+}
+
+/// Starts the threads that measure the speed and the disk space of this member.
+fn start_measuring(
+    config: &Config,
+    shared: &Arc<Shared>,
+    clock: Clock,
+    outputs: &LaneOutputs<'_>,
+) -> Result<MemberInfo, Error> {
+    let (shared, links, replies) = (Arc::clone(shared), outputs.links.clone(), outputs.replies.to_vec());
+    MonitorThread { shared, links, replies, clock }.start().map_err(Error::Thread)?;
+    Ok(MemberInfo::new(config, DiskGauge::start(&config.data).map_err(Error::Thread)?))
 }
 
 /// Starts the tasks that repair the volumes of this member and of others.
@@ -399,6 +413,7 @@ fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Result<Arc
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
     metrics.register(|registry| registry.register_collector(Box::new(parts.integrity.clone())));
+    metrics.register(|registry| faults::register(registry, &parts.shared, parts.clock));
     let files = open_files::raise_limit().saturating_sub(RESERVED_FILES).max(1);
     let connections = connections_that_fit(config.max_connections.as_usize(), files);
     let mut limits = Limits::from(config).with_max_connections(connections);

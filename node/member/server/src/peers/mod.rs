@@ -16,7 +16,8 @@
 //!
 //! When the policy turns TLS on or off, a link moves to a new connection without losing a frame (`dial::hand_over`).
 //!
-//! Every link sends a keepalive frame twice a second, so that a hung member is detected.
+//! Every link sends a keepalive frame twice a second, so that a hung member is detected. While a link is down, a third member
+//! relays its frames (see [`annulus_core::health`]).
 
 pub mod accept;
 mod addresses;
@@ -25,7 +26,8 @@ pub mod dial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_core::frame::{Forward, FrameWriter, HEADER_BYTES, Item, read_header, read_payload};
+use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item, read_header, read_payload};
+use annulus_core::health::Path;
 use annulus_core::id::MemberId;
 use annulus_core::lane::{Refusal, Reply};
 use annulus_core::map::Map;
@@ -83,6 +85,10 @@ impl Peers {
 
     /// Dispatches the items of a frame to lanes, waiting requests and the map queue.
     fn deliver(&self, from: MemberId, items: Vec<Item>) {
+        self.deliver_from(from, Path::Direct, items);
+    }
+
+    fn deliver_from(&self, from: MemberId, path: Path, items: Vec<Item>) {
         let mut batches: Vec<Vec<_>> = vec![Vec::new(); self.lanes.count()];
         let mut left = items.len();
         let mut reply_batches: Vec<Vec<(u64, Reply)>> = self.replies.iter().map(|_| Vec::new()).collect();
@@ -106,6 +112,11 @@ impl Peers {
                         batch.push((number, reply));
                     }
                 }
+                Item::Vitals(vitals) => self.shared.health.monitor().receive(self.clock.now(), from, path, *vitals),
+                Item::Relay { to, frame } => {
+                    self.links.send_on(Path::Direct, to, frame::of_item(&Item::Relayed { from, frame }));
+                }
+                Item::Relayed { from: origin, frame } => self.deliver_relayed(origin, from, &frame),
                 Item::Cancel { ticket, group } => {
                     let input = LaneInput::Cancel { group, reply_to: ReplyTo::Peer(from, ticket) };
                     // If the inbox is full, the request leaves the lock's queue when its wait expires.
@@ -128,6 +139,17 @@ impl Peers {
             if !batch.is_empty() {
                 queue.send(batch);
             }
+        }
+    }
+
+    fn deliver_relayed(&self, from: MemberId, relay: MemberId, frame: &Bytes) {
+        // The relay may not know yet that the sender was removed.
+        if from == self.shared.member || self.shared.map().is_none_or(|map| map.member(from).is_none()) {
+            return;
+        }
+        match frame::read_relayed(frame) {
+            Ok(items) => self.deliver_from(from, Path::Through(relay), items),
+            Err(error) => tracing::warn!(%from, %relay, %error, "ignoring a relayed frame that can't be decoded"),
         }
     }
 
@@ -173,6 +195,10 @@ impl Peers {
 
     /// Notifies lanes and waiting requests that a link to or from a member is down.
     fn lost(&self, member: MemberId) {
+        if self.links.relay(member).is_some() {
+            // No request waits on the direct link.
+            return;
+        }
         for lane in 0..self.lanes.count() {
             // If the inbox is full, the lane notices the missing replies.
             let _ = self.lanes.send(lane, LaneInput::Unreachable(member));

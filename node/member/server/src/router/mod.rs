@@ -98,8 +98,18 @@ pub trait Router: 'static {
         std::future::ready(Err("this router has no other members".to_owned()))
     }
 
-    /// Whether the link to another member is up.
+    /// Whether the link to another member is up, or has a relay.
     fn is_linked(&self, member: MemberId) -> bool;
+
+    /// Returns the member through which this one reaches another, if their link is down.
+    fn relay(&self, _member: MemberId) -> Option<MemberId> {
+        None
+    }
+
+    /// Whether this member has served, and now can't. Unlike [`Self::status`], it is cheap.
+    fn sheds_clients(&self) -> bool {
+        false
+    }
 }
 
 /// The identity that a node reports about itself.

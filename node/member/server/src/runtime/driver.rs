@@ -105,7 +105,7 @@ impl Driver {
             return self.inbox.wake();
         }
         let needs_own_thread = match self.rounds.try_lock() {
-            Ok(rounds) if rounds.has_long_work() || !rounds.has_room() => true,
+            Ok(rounds) if rounds.has_long_work() || rounds.may_block() => true,
             Ok(mut rounds) => {
                 self.run_round(&mut rounds, RoundThread::Other);
                 rounds.has_long_work_soon()

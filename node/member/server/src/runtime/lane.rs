@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use annulus_core::flow::{FlowControl, Limits, ROUNDS_IN_FLIGHT};
+use annulus_core::flow::{FlowControl, Limits, MAX_ROUNDS_IN_FLIGHT};
 use annulus_core::lane::{Inspection, Lane};
 use annulus_core::map::{MAX_PARTITIONS, Map};
 use annulus_core::recovery::Phase;
@@ -85,8 +85,8 @@ fn start_inspections(lane: u32, shared: &Arc<Shared>, inbox: &Arc<Inbox>, bytes_
 pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, replica::Error> {
     // The capacity covers all events in flight. So the WAL thread never blocks on the lane, and the lane may block on
     // it.
-    let (event_sender, events) = bounded(ROUNDS_IN_FLIGHT * 2 + 8);
-    let (wal, commands) = bounded(ROUNDS_IN_FLIGHT + 8);
+    let (event_sender, events) = bounded(MAX_ROUNDS_IN_FLIGHT * 2 + 8);
+    let (wal, commands) = bounded(MAX_ROUNDS_IN_FLIGHT + 8);
     let (checkpoints, frozen) = bounded(1);
     let now = setup.clock.now();
     let OpenedLane { state, wal: files, checkpointer, replay, .. } = setup.opened;
@@ -102,7 +102,8 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         lane.adopt(map, |group| setup.shared.lane_of(group) == setup.lane as usize, now)?;
     }
     let space = checkpointer.space();
-    watch_space(setup.lane, &space);
+    watch_volume(setup.lane, &space, &setup.shared);
+    let syncs = Arc::clone(&setup.shared.health.syncs);
     let limits = Limits { overlay_bytes: setup.overlay_max_bytes, overlay_age: setup.overlay_max_age };
     let flow = FlowControl::new(&mut lane, space, setup.budgets.flow, limits, now);
     let inbox = Arc::new(Inbox::new(Arc::clone(flow.queued())));
@@ -120,8 +121,16 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let driver = Arc::new(Driver::new(rounds, inbox, events, on_failure));
     let events = Events { queue: event_sender, driver: Arc::downgrade(&driver) };
     let (number, identity, events_of_wal, postponed) = (setup.lane, setup.identity, events.clone(), VecDeque::new());
-    let wal_thread =
-        WalThread { lane: number, wal: files, identity, commands, checkpoints, events: events_of_wal, postponed };
+    let wal_thread = WalThread {
+        lane: number,
+        wal: files,
+        identity,
+        commands,
+        checkpoints,
+        events: events_of_wal,
+        postponed,
+        syncs,
+    };
     Ok(start_threads(driver, wal_thread, CheckpointThread { lane: number, checkpointer, frozen, wal, events }))
 }
 
@@ -133,9 +142,11 @@ fn start_threads(driver: Arc<Driver>, wal: WalThread, checkpoints: CheckpointThr
     LaneHandle::new(driver)
 }
 
-/// The first lane starts the thread that watches the free space for all lanes.
-fn watch_space(lane: u32, space: &LaneSpace) {
+/// The first lane starts to measure the reads and the free space for all lanes.
+fn watch_volume(lane: u32, space: &LaneSpace, shared: &Shared) {
     if lane == 0 {
+        let reads = Arc::clone(&shared.health.reads);
+        space.volume().measure_reads(Box::new(move |bytes, read| reads.measure(bytes, read)));
         let volume = space.volume().downgrade();
         start("space".to_owned(), move || space::watch(&volume));
     }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use annulus_core::flow::payload::{self, LARGE_BYTES};
-use annulus_core::frame::{FrameWriter, Item};
+use annulus_core::frame::{self, FrameWriter, Item, MAX_PAYLOAD_BYTES};
+use annulus_core::health::{Path, Paths, Relay};
 use annulus_core::id::MemberId;
 use annulus_core::lane::{Refusal, Reply};
 use annulus_core::map::level::MemberLevels;
@@ -29,6 +30,7 @@ pub struct Links {
     queues: Arc<RwLock<HashMap<MemberId, LinkQueue>>>,
     /// Number of incoming connections from each member.
     incoming: Arc<RwLock<HashMap<MemberId, usize>>>,
+    paths: Arc<RwLock<Paths>>,
 }
 
 /// The outgoing queue of one link.
@@ -57,7 +59,7 @@ pub struct QueuedFrame {
 impl Links {
     /// Creates links whose queues share `budget_bytes`.
     pub fn new(budget_bytes: usize) -> Self {
-        Self { budget_bytes, queues: Arc::default(), incoming: Arc::default() }
+        Self { budget_bytes, queues: Arc::default(), incoming: Arc::default(), paths: Arc::default() }
     }
 
     /// Creates the queue for a member, and returns its receiving end. Returns `None` if the queue already exists.
@@ -95,14 +97,41 @@ impl Links {
         }
     }
 
-    /// Whether a member is connected in both directions, as a request and its reply require.
+    /// Sets the relays of the links that are down.
+    pub fn set_paths(&self, paths: &Paths) {
+        self.paths.write().unwrap_or_else(PoisonError::into_inner).clone_from(paths);
+    }
+
+    /// Returns the relay that the frames for a member use.
+    pub fn relay(&self, member: MemberId) -> Option<Relay> {
+        self.paths.read().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
+    }
+
+    /// Whether a request reaches a member and its reply returns, directly or through a relay.
     pub fn is_up(&self, member: MemberId) -> bool {
+        match self.relay(member) {
+            Some(relay) => relay.is_confirmed && self.is_connected(relay.through),
+            None => self.is_connected(member),
+        }
+    }
+
+    /// Whether a member has direct connections in both directions.
+    pub fn is_connected(&self, member: MemberId) -> bool {
         let incoming = self.incoming.read().unwrap_or_else(PoisonError::into_inner);
         incoming.get(&member).is_some_and(|count| *count > 0) && self.to(member).is_some_and(|link| link.is_connected())
     }
 
     /// Queues a frame for a member. Drops it and returns `false` if the link is down or its queue is full.
     pub fn send(&self, member: MemberId, frame: Bytes) -> bool {
+        self.send_on(self.relay(member).map_or(Path::Direct, |relay| Path::Through(relay.through)), member, frame)
+    }
+
+    /// Like [`Self::send`], with a given path.
+    pub fn send_on(&self, path: Path, member: MemberId, frame: Bytes) -> bool {
+        if let Path::Through(relay) = path {
+            let outer = frame::of_item(&Item::Relay { to: member, frame });
+            return outer.len() <= MAX_PAYLOAD_BYTES && self.send_on(Path::Direct, relay, outer);
+        }
         let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.get(&member).filter(|queue| queue.is_connected());
         queue.is_some_and(|queue| {
@@ -117,6 +146,7 @@ impl Links {
     }
 
     fn has_room(&self, member: MemberId, bytes: usize, budget_bytes: usize) -> bool {
+        let member = self.relay(member).map_or(member, |relay| relay.through);
         let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
         queues.get(&member).is_some_and(|queue| has_room(&queues, &queue.state, bytes, budget_bytes))
     }

@@ -22,6 +22,7 @@
 mod checkpoint;
 mod clock;
 mod disk_queues;
+mod disk_timer;
 mod driver;
 mod health;
 mod inbox;
@@ -37,6 +38,7 @@ mod rounds;
 mod shared;
 mod shared_lane;
 mod space;
+mod store_health;
 mod timer;
 mod wal;
 

@@ -35,7 +35,7 @@ pub type ReplyBatch = Vec<(u64, Reply)>;
 #[derive(Debug)]
 pub enum Delivery {
     Replies(ReplyBatch),
-    /// The link to this member is down, so requests that were forwarded to it get no reply.
+    /// The link to this member is down or its disk hangs, so its requests get no reply.
     LinkLost(MemberId),
 }
 
@@ -51,7 +51,7 @@ impl ReplyQueue {
         }
     }
 
-    /// Fails the requests that were forwarded to this member.
+    /// Fails the requests that wait for this member.
     pub fn link_lost(&self, member: MemberId) {
         // If the queue is full the requests end by their timeout.
         let _ = self.0.try_send(Delivery::LinkLost(member));
@@ -70,8 +70,8 @@ struct Waiter {
 pub struct WaitsFor {
     /// Whether it may change something.
     pub is_write: bool,
-    /// The member that it was forwarded to; `None`: a lane of this one.
-    pub forwarded_to: Option<MemberId>,
+    /// The member that must reply, which can be this one.
+    pub member: MemberId,
     /// Deadline of the wait. The lane replies earlier, unless a message is lost.
     pub until: Instant,
 }
@@ -130,7 +130,7 @@ impl Waiters {
     }
 
     fn link_lost(&self, member: MemberId) {
-        self.end(|waits_for| waits_for.forwarded_to == Some(member), reply_for_lost_link);
+        self.end(|waits_for| waits_for.member == member, reply_for_lost_link);
     }
 
     /// Fails all requests that match `is_over`.
@@ -224,7 +224,11 @@ mod tests {
     }
 
     fn waits_for(is_write: bool, forwarded_to: Option<u64>, time: Duration) -> WaitsFor {
-        WaitsFor { is_write, forwarded_to: forwarded_to.and_then(MemberId::new), until: CLOCK.now() + time }
+        WaitsFor {
+            is_write,
+            member: MemberId::new(forwarded_to.unwrap_or(u64::MAX)).unwrap(),
+            until: CLOCK.now() + time,
+        }
     }
 
     #[test]

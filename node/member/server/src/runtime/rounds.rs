@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use annulus_core::flow::{Admission, FlowControl, Incoming};
+use annulus_core::health::Rank;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Input, Lane, Operation, Output, Reply};
 use annulus_core::map::level::INSIGHT_LEVEL;
@@ -67,7 +68,9 @@ impl Rounds {
     /// Steps the core with the queued events and inputs, and executes its output.
     pub(super) fn round(&mut self, inbox: &Inbox, thread: RoundThread) -> Result<(), LaneFailure> {
         let events = self.disk.take_events();
-        let inputs = if self.takes_inputs() { inbox.take() } else { Vec::new() };
+        let takes_inputs =
+            self.takes_inputs() || self.flow.takes_inputs_with_tick() && self.timer.is_tick_due(self.timer.now());
+        let inputs = if takes_inputs { inbox.take() } else { Vec::new() };
         // Read the clock after taking the inputs: no read may be checked against a time before its arrival.
         let now = self.timer.now();
         for event in events {
@@ -117,9 +120,9 @@ impl Rounds {
         self.flow.takes_inputs()
     }
 
-    /// Whether the next round can send to the WAL thread without blocking.
-    pub(super) fn has_room(&self) -> bool {
-        self.disk.has_room()
+    /// Whether the next round could wait for the WAL's queue, or for a slow disk.
+    pub(super) fn may_block(&self) -> bool {
+        !self.disk.has_room() || self.lane.rank() >= Rank::Slow
     }
 
     /// Whether slow work is due: sending snapshot chunks, starting a checkpoint, or dropping an overlay.
@@ -227,12 +230,13 @@ impl Rounds {
 
     fn tick(&mut self, now: Instant) -> Result<(), LaneFailure> {
         self.lane.set_wall_clock(Clock::wall_ms());
+        self.lane.set_ranking(&self.shared.ranking());
         if self.lane.replica(GroupId::MAP).is_some_and(Replica::may_raise_level) {
             self.lane.set_member_levels(&self.shared.member_levels());
         }
         self.lane.step(now, Input::Tick)?;
         self.timer.ticked(now);
-        self.shared.update_gauges(now, &self.lane);
+        self.shared.update_gauges(now, self.timer.tick(), &self.lane);
         if let Some(map) = self.lane.replica(GroupId::MAP).and_then(Replica::map) {
             self.outbox.resend_map(map);
         }

@@ -1,18 +1,21 @@
 //! State that all threads of a member share.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::LeaderChange;
 use annulus_core::map::{MAX_PARTITIONS, Map};
+use annulus_core::membership::Voters;
 use annulus_core::partition::keyspace;
 use annulus_core::recovery::Phase;
 use annulus_core::routing::LeaderCache;
+use annulus_core::time::Instant;
 use tokio::sync::watch;
 
 use super::health::LaneHealth;
+use super::store_health::StoreHealth;
 use crate::router::ReportedLeaders;
 
 /// This member's identity, the newest map, the cached leaders, and the gauges of the lanes.
@@ -26,6 +29,7 @@ pub struct Shared {
     map: watch::Sender<Option<Arc<Map>>>,
     phase: Mutex<Phase>,
     pub leaders: LeaderCache,
+    pub health: StoreHealth,
     reported_leaders: Mutex<ReportedLeaders>,
     /// By lane.
     pub gauges: Box<[LaneGauges]>,
@@ -48,6 +52,8 @@ pub struct LaneGauges {
     pub settled: AtomicUsize,
     /// Voting replicas that have had a leader in the last seconds.
     pub in_contact: AtomicUsize,
+    /// The time up to which these two numbers are valid without another tick.
+    pub valid_until_us: AtomicU64,
     /// Locks that are held, of groups led here.
     pub locks: AtomicU64,
     /// Requests that wait for locks of groups led here.
@@ -109,6 +115,7 @@ impl Shared {
             lanes,
             map: watch::Sender::new(None),
             phase: Mutex::default(),
+            health: StoreHealth::new(member),
             leaders: LeaderCache::new(MAX_PARTITIONS as usize + 1),
             reported_leaders: Mutex::new(ReportedLeaders::new(Duration::ZERO)),
             gauges: (0..lanes).map(|_| LaneGauges::default()).collect(),
@@ -169,5 +176,26 @@ impl Shared {
     /// Records a leader change that a local lane has observed.
     pub fn note_leader(&self, change: LeaderChange) {
         self.leaders.set(change.group, change.leader);
+        self.health.elections.inc_by(u64::from(change.leader == Some(self.member)));
+    }
+
+    /// Counts the voting replicas. Those of a lane whose round does not end have no leader.
+    pub fn voters(&self, now: Instant) -> Voters {
+        let mut voters = Voters::default();
+        for lane in &self.gauges {
+            voters.all += lane.replicas.load(Ordering::Relaxed);
+            if now.0 < lane.valid_until_us.load(Ordering::Relaxed) {
+                voters.settled += lane.settled.load(Ordering::Relaxed);
+                voters.in_contact += lane.in_contact.load(Ordering::Relaxed);
+            }
+        }
+        voters
+    }
+
+    /// Whether the replicas and the health of this member allow it to serve clients.
+    pub fn can_serve(&self, now: Instant) -> bool {
+        let serving = *self.health.serving();
+        serving.can_serve(self.member, self.map().as_deref(), self.voters(now), self.phase())
+            && self.health.monitor().obstacle(now).is_none()
     }
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use annulus_core::health::Ranking;
 use annulus_core::id::GroupId;
 use annulus_core::lane::Lane;
 use annulus_core::map::level::MemberLevels;
@@ -16,6 +18,9 @@ use super::health::LaneHealth;
 use super::links::Links;
 use super::messages::LaneFailure;
 use super::shared::{LaneGauges, Shared};
+
+/// Number of missed ticks after which a lane counts as cut off.
+const STALLED_AFTER_TICKS: u32 = 60;
 
 pub(super) struct SharedLane {
     number: u32,
@@ -42,6 +47,10 @@ impl SharedLane {
         self.shared.map().is_some_and(|map| map.level >= level)
     }
 
+    pub(super) fn ranking(&self) -> Arc<Ranking> {
+        self.shared.health.ranking()
+    }
+
     /// Returns the format levels that connected members support.
     pub(super) fn member_levels(&self) -> MemberLevels {
         self.links.member_levels()
@@ -53,7 +62,7 @@ impl SharedLane {
             return Ok(());
         }
         let is_older =
-            |leader| self.links.is_up(leader) && self.links.member_levels().get(&leader) < Some(&CHECK_LEVEL);
+            |leader| self.links.is_connected(leader) && self.links.member_levels().get(&leader) < Some(&CHECK_LEVEL);
         let stuck = lane.replicas().find(|replica| replica.is_damaged() && replica.leader().is_some_and(is_older));
         let Some(damage) = stuck.and_then(Replica::damage) else { return Ok(()) };
         let (file, reason) = (format!("lane-{}/state.redb", self.number), damage.reason.clone());
@@ -64,7 +73,7 @@ impl SharedLane {
         &self.shared.gauges[self.number as usize]
     }
 
-    pub(super) fn update_gauges(&self, now: Instant, lane: &Lane<LaneState>) {
+    pub(super) fn update_gauges(&self, now: Instant, tick: Duration, lane: &Lane<LaneState>) {
         let (mut replicas, mut moves_in, mut leaders, mut settled, mut log_bytes) = (0, 0, 0, 0, 0);
         let (mut locks, mut lock_waiters, mut in_contact) = (0, 0, 0);
         let (mut open_txns, mut oldest_txn_ms) = (0, 0);
@@ -105,6 +114,7 @@ impl SharedLane {
         gauges.leaders.store(leaders, Ordering::Relaxed);
         gauges.settled.store(settled, Ordering::Relaxed);
         gauges.in_contact.store(in_contact, Ordering::Relaxed);
+        gauges.valid_until_us.store((now + tick * STALLED_AFTER_TICKS).0, Ordering::Relaxed);
         gauges.locks.store(locks, Ordering::Relaxed);
         gauges.lock_waiters.store(lock_waiters, Ordering::Relaxed);
         gauges.open_txns.store(open_txns, Ordering::Relaxed);

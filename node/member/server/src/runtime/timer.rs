@@ -26,6 +26,10 @@ impl Timer {
         self.clock.now()
     }
 
+    pub(super) fn tick(&self) -> Duration {
+        self.tick
+    }
+
     pub(super) fn is_tick_due(&self, now: Instant) -> bool {
         now >= self.next_tick
     }

@@ -8,10 +8,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use annulus_core::flow::payload;
 use annulus_core::lane::{Durable, Writes};
 use annulus_storage::{Checkpointed, Error, Frozen, IdentityFile, Segment, Wal};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
+use super::disk_timer::DiskTimer;
 use super::driver::Events;
 use super::messages::{LaneEvent, WalCommand};
 
@@ -29,6 +31,8 @@ pub(super) struct WalThread {
     pub(super) commands: Receiver<WalCommand>,
     pub(super) checkpoints: Sender<(Frozen, Segment)>,
     pub(super) events: Events,
+    /// Measures all work of this thread on the disk, because writes wait behind it.
+    pub(super) syncs: Arc<DiskTimer>,
     /// Commands that arrived while a write waited for space.
     pub(super) postponed: VecDeque<WalCommand>,
 }
@@ -46,7 +50,7 @@ impl WalThread {
         loop {
             let next = self.postponed.pop_front().map_or_else(|| self.commands.recv_timeout(PROOF_AFTER), Ok);
             if verified.elapsed() >= VERIFY_FILES_EVERY || matches!(next, Ok(WalCommand::Rotate(..))) {
-                self.wal.verify_files(self.lane)?;
+                self.syncs.watch(0, || self.wal.verify_files(self.lane))?;
                 verified = Instant::now();
             }
             match next {
@@ -60,8 +64,8 @@ impl WalThread {
 
     /// Writes nothing if the mark is up to date. On a full disk, the next pause tries again.
     fn prove_durable(&self) -> Result<(), Error> {
-        self.wal
-            .prove_durable(&self.identity, self.lane)
+        self.syncs
+            .watch(0, || self.wal.prove_durable(&self.identity, self.lane))
             .or_else(|error| error.is_disk_full().then_some(()).ok_or(error))
     }
 
@@ -69,14 +73,17 @@ impl WalThread {
         match command {
             WalCommand::Append(writes) => self.append(writes),
             WalCommand::Rotate(base, frozen) => {
-                let segment = self.retry_while_full(|wal| wal.rotate(&base))?;
+                let bytes = base.iter().flat_map(|write| &write.entries).map(|entry| entry.data.len()).sum();
+                let segment = self.retry_while_full(|wal, syncs| syncs.watch(bytes, || wal.rotate(&base)))?;
                 // This does not block, because only one checkpoint runs at a time.
                 let _ = self.checkpoints.send((frozen, segment));
                 Ok(())
             }
             WalCommand::Checkpointed(checkpointed) => {
                 let (lane, identity) = (self.lane, Arc::clone(&self.identity));
-                self.retry_while_full(|wal| identity.set_mark(lane, wal.mark(&checkpointed)))?;
+                self.retry_while_full(|wal, syncs| {
+                    syncs.watch(0, || identity.set_mark(lane, wal.mark(&checkpointed)))
+                })?;
                 self.forget_before(checkpointed)
             }
             close @ WalCommand::Close(_) => {
@@ -88,7 +95,7 @@ impl WalThread {
 
     /// Removes the segments that this checkpoint replaces.
     fn forget_before(&mut self, checkpointed: Checkpointed) -> Result<(), Error> {
-        self.wal.drop_before(checkpointed.segment())?;
+        self.syncs.watch(0, || self.wal.drop_before(checkpointed.segment()))?;
         self.events.send(LaneEvent::Checkpointed(checkpointed));
         Ok(())
     }
@@ -127,10 +134,11 @@ impl WalThread {
                 other => next = Some(other),
             }
         }
+        let bytes = rounds.iter().map(payload::of_round).sum();
         for writes in &rounds {
-            self.retry_while_full(|wal| wal.append(writes.groups()))?;
+            self.retry_while_full(|wal, syncs| syncs.watch(bytes, || wal.append(writes.groups())))?;
         }
-        self.retry_while_full(Wal::sync)?;
+        self.retry_while_full(|wal, syncs| syncs.measure(bytes, || wal.sync()))?;
         let proofs: Vec<Durable> = rounds.into_iter().map(Writes::into_durable).collect();
         let persisted = LaneEvent::Persisted(proofs);
         if next.is_none() && self.postponed.is_empty() && self.commands.is_empty() {
@@ -142,10 +150,13 @@ impl WalThread {
     }
 
     /// Retries while the disk is full, and acknowledges nothing during that time. All other errors are permanent.
-    fn retry_while_full<T>(&mut self, mut action: impl FnMut(&mut Wal) -> Result<T, Error>) -> Result<T, Error> {
+    fn retry_while_full<T>(
+        &mut self,
+        mut action: impl FnMut(&mut Wal, &DiskTimer) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let mut has_reported = false;
         loop {
-            match action(&mut self.wal) {
+            match action(&mut self.wal, &self.syncs) {
                 Err(error) if error.is_disk_full() => {
                     if !std::mem::replace(&mut has_reported, true) {
                         tracing::error!(lane = self.lane, %error, "no space for the WAL: writes wait");

@@ -44,7 +44,7 @@ pub(crate) async fn run<R: Router>(
     disk: Arc<dyn Disk>,
     mut stored: Option<Stamp>,
 ) {
-    let (mut has_failed, mut had_problem) = (false, false);
+    let (mut has_failed, mut had_problem, mut writing) = (false, false, None);
     if stored.is_some() {
         let security = Arc::clone(&security);
         spawn_local(async move {
@@ -66,9 +66,13 @@ pub(crate) async fn run<R: Router>(
             tracing::warn!(problem, "check the TLS files of this member");
         }
         let record = security.in_effect().record.clone();
-        if stored != Some(record.stamp()) && security.has_refreshed.load(Ordering::Acquire) {
+        if writing.is_none() && stored != Some(record.stamp()) && security.has_refreshed.load(Ordering::Acquire) {
             let disk = Arc::clone(&disk);
-            match spawn_blocking(move || map_file::write_policy(&*disk, &record).map(|()| record.stamp())).await {
+            writing = Some(spawn_blocking(move || map_file::write_policy(&*disk, &record).map(|()| record.stamp())));
+        }
+        // A member whose disk hangs still forwards requests, so it must get new access rules.
+        if let Some(written) = writing.take_if(|writing| writing.is_finished()) {
+            match written.await {
                 Ok(Ok(stamp)) => (stored, has_failed) = (Some(stamp), false),
                 Ok(Err(error)) if !std::mem::replace(&mut has_failed, true) => {
                     tracing::error!(%error, "the policy is in effect, but could not be saved; a restart loads the previous version");

@@ -15,11 +15,12 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use annulus_access::{Can, ClientTls, Clients, Grant, KEYSPACE_USER_PREFIX, MemberTlsStep, Rights, check_user_name};
 use annulus_api::route::{Right, Route};
 use annulus_core::map::policy::Stamp;
-use annulus_http::{Kind, Problem};
+use annulus_http::{Connection, Kind, Problem};
 use annulus_tls::{Peer, Role, unix_time};
 use constant_time_eq::constant_time_eq;
 use http::HeaderMap;
@@ -27,18 +28,22 @@ use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 
 use super::caller::Caller;
 use crate::http::state::port::Port;
+use crate::router::Router;
 use crate::security::InEffect;
 use crate::security::audit::{Audit, Event};
 use crate::security::handshake::Transport;
 
 /// A connection is closed this long before its certificate expires, so that the client continues with its new one.
 const RECONNECT_BEFORE_S: i64 = 30;
+/// Age from which a member that can't serve closes a connection. A client that knows no other member must not connect for each request.
+const SHED_AFTER: Duration = Duration::from_secs(3);
 
 /// The gate of one connection.
 pub(crate) struct Gate {
     port: Port,
     transport: Transport,
     last: RefCell<Option<Identified>>,
+    opened: Instant,
     /// Number of streams and waiting calls of the etcd API.
     pub(crate) long_calls: Cell<u32>,
 }
@@ -77,12 +82,21 @@ impl Rejected {
 
 impl Gate {
     pub(crate) fn new(port: Port, transport: Transport) -> Self {
-        Self { port, transport, last: RefCell::default(), long_calls: Cell::new(0) }
+        Self { port, transport, last: RefCell::default(), opened: Instant::now(), long_calls: Cell::new(0) }
     }
 
     /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.
     pub(super) fn is_system(&self) -> bool {
         matches!(self.transport, Transport::Tls(Some(Peer { role: Role::Member | Role::Operator, .. })))
+    }
+
+    /// Asks the client to connect again if this member can't serve, so that a load balancer chooses another one. Returns whether it did.
+    pub(crate) fn shed(&self, router: &impl Router, connection: &Connection) -> bool {
+        let sheds = self.port == Port::Client && router.sheds_clients() && self.opened.elapsed() >= SHED_AFTER;
+        if sheds {
+            connection.go_away();
+        }
+        sheds
     }
 
     pub(crate) fn is_tls(&self) -> bool {

@@ -238,6 +238,7 @@ impl<'a> Visit<'a> {
             client: Some(self.client()),
             status,
             traceparent: traceparent.and_then(valid_traceparent).map(str::to_owned),
+            waited_for: timing::slowest_member(took / 4),
             ..slow::with_times(took, timing::current())
         }
     }

@@ -71,7 +71,7 @@ pub(crate) async fn respond<R: Router>(
         closes = true;
     }
     visit.finish(http_status);
-    exchange.finish(Ok(response), closes || edge.resources.is_leaving())
+    exchange.finish(Ok(response), gate.shed(&*edge.router, connection) || closes || edge.resources.is_leaving())
 }
 
 impl<R: Router> Received<'_, R> {

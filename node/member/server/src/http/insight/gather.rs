@@ -38,8 +38,11 @@ pub(super) async fn ask<T: DeserializeOwned, R: Router>(
     let json = if member.id == edge.member() {
         answer(edge, question.clone()).await.map_err(|problem| problem.detail().to_owned())?
     } else if edge.router.is_linked(member.id) {
-        let body = to_json(&Addressed { to: member.id.to_string(), question });
-        edge.router.ask(&member.admin_address, body, timeout).await?
+        let map = edge.router.map();
+        let relay = edge.router.relay(member.id).and_then(|relay| map.as_ref()?.member(relay));
+        let relay_timeout_ms = relay.map(|_| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX));
+        let body = to_json(&Addressed { to: member.id.to_string(), question, relay_timeout_ms });
+        edge.router.ask(&relay.unwrap_or(member).admin_address, body, timeout).await?
     } else {
         return Err("this member has no connection to it".to_owned());
     };

@@ -29,6 +29,9 @@ const SEARCH_WAIT: Duration = Duration::from_secs(3);
 pub(super) struct Addressed<Q> {
     pub(super) to: String,
     pub(super) question: Q,
+    /// If present, the receiver passes the request on, because the sender has no link to that member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) relay_timeout_ms: Option<u32>,
 }
 
 /// A request of another member.
@@ -56,7 +59,15 @@ pub(super) async fn handle<R: Router>(
 ) -> Result<Response, Problem> {
     let [] = query::parameters(query, [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
-    let Addressed { to, question } = from_json(&body)?;
+    let Addressed { to, question, relay_timeout_ms } = from_json(&body)?;
+    if let Some(timeout_ms) = relay_timeout_ms
+        && let Some(member) = edge.map()?.members.iter().find(|member| member.id.to_string() == to)
+    {
+        let body = to_json(&Addressed { to, question, relay_timeout_ms: None });
+        let response = edge.router.ask(&member.admin_address, body, Duration::from_millis(timeout_ms.into())).await;
+        let response = response.map_err(|reason| Problem::temporary(Kind::NotReady, reason))?;
+        return Ok(content("application/json", edge.resources.memory.hold(response)?));
+    }
     if to != edge.member().to_string() {
         let detail = format!("the request is for another member, and this is {}", edge.member());
         return Err(Problem::new(Kind::MemberMismatch, detail));

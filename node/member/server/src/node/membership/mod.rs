@@ -19,21 +19,21 @@
 mod readiness;
 mod recovery;
 
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use annulus_core::frame::{Advertised, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::map::Map;
-use annulus_core::membership::{self, EvictionProgress, JoinRejection, Received, Serving, Unsettled, Voters};
+use annulus_core::membership::{self, EvictionProgress, JoinRejection, Received, Unsettled};
 use annulus_core::recovery::{Phase, Rejection};
 use annulus_storage::{Disk, IdentityFile};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-use super::disk_space::disk_space;
+use super::disk_space::DiskGauge;
+use super::faults;
 use crate::causes::with_causes;
 use crate::config::Config;
 use crate::map_file;
@@ -63,7 +63,6 @@ struct Inner {
     /// True once this member has a map.
     joined: watch::Sender<bool>,
     stopping: AtomicBool,
-    serving: std::sync::Mutex<Serving>,
     /// Number of the current eviction, or 0. It keeps the timer of one eviction from ending a later one.
     eviction: AtomicU64,
     evictions: AtomicU64,
@@ -79,7 +78,7 @@ pub(super) struct MemberInfo {
     client_address: String,
     peer_address: String,
     admin_address: String,
-    data: PathBuf,
+    disk: DiskGauge,
 }
 
 impl MemberInfo {
@@ -109,14 +108,12 @@ impl MemberInfo {
         }
     }
 
-    /// Measures the disk space of the volume.
+    /// Returns the disk space of the volume.
     pub(super) fn disk(&self) -> Option<DiskSpace> {
-        disk_space(&self.data)
+        self.disk.get()
     }
-}
 
-impl From<&Config> for MemberInfo {
-    fn from(config: &Config) -> Self {
+    pub(super) fn new(config: &Config, disk: DiskGauge) -> Self {
         Self {
             name: config.name.clone(),
             zone: config.zone.clone(),
@@ -124,7 +121,7 @@ impl From<&Config> for MemberInfo {
             client_address: config.client_advertise.to_string(),
             peer_address: config.peer_advertise.to_string(),
             admin_address: config.admin_advertise.to_string(),
-            data: config.data.clone(),
+            disk,
         }
     }
 }
@@ -149,7 +146,6 @@ impl Membership {
             changing: Mutex::new(()),
             joined,
             stopping: AtomicBool::new(false),
-            serving: std::sync::Mutex::default(),
             eviction: AtomicU64::new(0),
             evictions: AtomicU64::new(0),
         };
@@ -378,29 +374,27 @@ impl Membership {
         self.inner.shared.gauges.iter().map(|gauges| gauges.leaders.load(Ordering::Relaxed)).sum()
     }
 
-    /// Returns the current status of this member.
+    /// Returns the current status of this member. It does not wait for the disk.
     pub fn status(&self, shared: &Shared, links: &Links, clock: &Clock) -> NodeStatus {
         let inner = &*self.inner;
-        let identity = inner.identity.get();
-        let map = shared.map();
+        let (map, now) = (shared.map(), clock.now());
         let sum = |of: fn(&LaneGauges) -> &AtomicUsize| {
             shared.gauges.iter().map(|gauges| of(gauges).load(Ordering::Relaxed)).sum::<usize>()
         };
-        let (replicas, settled) = (sum(|gauges| &gauges.replicas), sum(|gauges| &gauges.settled));
-        let voters = Voters { all: replicas, settled, in_contact: sum(|gauges| &gauges.in_contact) };
+        let voters = shared.voters(now);
         let unsettled = Unsettled::of(shared.member, map.as_deref(), voters);
         let unsettled = unsettled.map(|reason| readiness::describe(reason, links));
         let (phase, is_stopping) = (shared.phase(), inner.stopping.load(Ordering::Relaxed));
-        let serving = || inner.serving.lock().unwrap_or_else(PoisonError::into_inner);
-        let can_serve = serving().update(shared.member, map.as_deref(), voters, phase) && !is_stopping;
-        let mut not_ready: Vec<String> = readiness::phase_obstacle(phase).or(unsettled).into_iter().collect();
+        let can_serve = shared.can_serve(now) && !is_stopping;
+        let fault = shared.health.monitor().obstacle(now).map(|fault| faults::describe("this member", fault));
+        let mut not_ready: Vec<String> = readiness::phase_obstacle(phase).or(fault).or(unsettled).into_iter().collect();
         if is_stopping {
             not_ready.push("this member is stopping".to_owned());
         }
         let info = inner.info.clone();
         NodeStatus {
             id: shared.member,
-            name: identity.name,
+            name: info.name.clone(),
             zone: info.zone(map.as_deref(), shared.member),
             disk: info.disk(),
             weight: info.weight,
@@ -413,7 +407,7 @@ impl Membership {
             can_serve,
             is_given_up: phase == Phase::GivenUp,
             lanes: shared.lanes,
-            replicas,
+            replicas: voters.all,
             moves_in: sum(|gauges| &gauges.moves_in),
             leaders: sum(|gauges| &gauges.leaders),
             evicted: inner.eviction.load(Ordering::Relaxed) != 0,

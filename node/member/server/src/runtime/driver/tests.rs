@@ -125,7 +125,7 @@ impl Io {
             return reply;
         }
         let until = self.clock.now() + 2 * LONG;
-        let waits_for = WaitsFor { is_write: operation.is_write(), forwarded_to: None, until };
+        let waits_for = WaitsFor { is_write: operation.is_write(), member: member(), until };
         let (waiting, receiver) = self.waiters.wait(waits_for);
         let reply_to = ReplyTo::Local(waiting.number());
         let deadline = self.clock.now() + 2 * LONG;
