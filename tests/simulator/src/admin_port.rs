@@ -87,10 +87,16 @@ impl Member {
         }
     }
 
-    /// Responds to a readiness probe.
-    pub fn probe_readiness(&mut self, now_us: u64) -> bool {
+    pub(super) fn tick_readiness(&mut self, now_us: u64) {
         let (id, voters) = (self.id(), self.count_voters(now_us));
-        let Some(process) = &mut self.process else { return false };
-        process.readiness.update(id, process.map.as_deref(), voters, self.phase)
+        let process = self.process.as_mut().expect("the member is running");
+        process.readiness.tick(id, process.map.as_deref(), voters);
+    }
+
+    /// Responds to a readiness probe.
+    pub fn probe_readiness(&self, now_us: u64) -> bool {
+        let Some(process) = &self.process else { return false };
+        process.readiness.can_serve(self.id(), process.map.as_deref(), self.count_voters(now_us), self.phase)
+            && process.calls.monitor.obstacle(self.clock_at(now_us)).is_none()
     }
 }

@@ -1,7 +1,10 @@
 //! The state of the requests that a process routes.
 
+use crate::slow::sensors::Sensors;
+
 use std::collections::BTreeMap;
 
+use annulus_core::health::{Monitor, Rank};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::Operation;
 use annulus_core::routing::{LeaderCache, Route, View};
@@ -12,6 +15,8 @@ use annulus_core::time::Instant;
 pub(crate) struct Calls {
     pub(crate) member: MemberId,
     pub(crate) leaders: LeaderCache,
+    pub(crate) monitor: Monitor,
+    pub(crate) sensors: Sensors,
     /// The peers whose links are down, each with the time of its next connection.
     pub(crate) down_until: BTreeMap<MemberId, Instant>,
     /// Number of attempts so far.
@@ -27,6 +32,8 @@ pub(crate) struct Call {
     pub(crate) group: GroupId,
     pub(crate) operation: Operation,
     pub(crate) deadline: Instant,
+    /// The simulator's time at its start.
+    pub(crate) started_us: u64,
     /// `None` for a request to one given member, which is not retried.
     pub(crate) route: Option<Route>,
     /// The recipient of the current attempt. `None` during a backoff.
@@ -58,7 +65,15 @@ pub enum Caller {
 impl Calls {
     pub(crate) fn new(member: MemberId, groups: usize) -> Self {
         let leaders = LeaderCache::new(groups);
-        Self { member, leaders, down_until: BTreeMap::new(), attempts: 0, open: BTreeMap::new() }
+        Self {
+            member,
+            leaders,
+            monitor: Monitor::new(member),
+            sensors: Sensors::default(),
+            down_until: BTreeMap::new(),
+            attempts: 0,
+            open: BTreeMap::new(),
+        }
     }
 }
 
@@ -72,7 +87,15 @@ impl View for Calls {
     }
 
     fn is_up(&self, member: MemberId) -> bool {
-        !self.down_until.contains_key(&member)
+        let is_connected = |member| !self.down_until.contains_key(&member) && !self.sensors.has_lost(member);
+        match self.monitor.paths().get(&member) {
+            Some(relay) => relay.is_confirmed && is_connected(relay.through),
+            None => is_connected(member),
+        }
+    }
+
+    fn rank(&self, member: MemberId) -> Rank {
+        self.monitor.ranking().of(member)
     }
 
     /// The members that a recovery removes never start again.

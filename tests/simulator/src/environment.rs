@@ -14,6 +14,7 @@ use crate::keyspaces::record::Record;
 use crate::network::Network;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
+use crate::slow::episode::Episode;
 use crate::trace::Trace;
 use crate::watches::truth::Truth;
 use crate::work::{Meter, Work};
@@ -39,6 +40,7 @@ pub struct Environment {
     pub truth: Truth,
     /// Only runs with keyspaces have it.
     pub keyspaces: Option<Record>,
+    pub episode: Option<Episode>,
 }
 
 impl Environment {
@@ -58,6 +60,7 @@ impl Environment {
             meter: Meter::NONE,
             truth: Truth::default(),
             keyspaces: None,
+            episode: None,
         }
     }
 

@@ -7,7 +7,7 @@ use annulus_core::partition::Outcome;
 
 use crate::history::WriteId;
 use crate::watches::watcher;
-use crate::{checks, keyspaces, lane, locks, moments, ring_checks, txns};
+use crate::{checks, keyspaces, lane, locks, moments, ring_checks, slow, txns};
 
 /// The reason for a failed run.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +26,8 @@ pub enum RunError {
     Moments(#[from] moments::violation::Violation),
     #[error(transparent)]
     Keyspaces(#[from] keyspaces::violation::Violation),
+    #[error(transparent)]
+    Progress(#[from] slow::episode::Violation),
     #[error("the ring had not settled {0} s after the last fault: {1}")]
     RingNotSettled(u64, String),
     #[error("the store was not recovered within {0} s: {1}")]

@@ -40,6 +40,10 @@ pub enum Fault {
     /// A clock ran faster or slower.
     ClockRate,
     SlowDisk,
+    /// A member found that its disk hangs, or that it is slower than the others.
+    MemberDemoted,
+    /// A frame went through a third member.
+    FrameRelayed,
     /// A file could not grow.
     DiskFull,
     /// The disk failed to persist writes that it had accepted.
@@ -156,7 +160,7 @@ pub enum Fault {
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 77] = [
+pub const ALL: [Fault; 79] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -173,6 +177,8 @@ pub const ALL: [Fault; 77] = [
     Fault::Suspension,
     Fault::ClockRate,
     Fault::SlowDisk,
+    Fault::MemberDemoted,
+    Fault::FrameRelayed,
     Fault::DiskFull,
     Fault::FailedSync,
     Fault::WriteDelayed,
@@ -294,4 +300,6 @@ pub enum FaultEvent {
     RestoreNetwork,
     /// A member's disk is fast and has room again.
     RestoreDisk { member: usize },
+    /// A member is no longer slow.
+    RestoreSpeed { member: usize },
 }

@@ -252,7 +252,8 @@ impl LaneThreads {
         if !self.is_tick_due && self.rounds.is_multiple_of(2) {
             self.serve_gets(now);
         }
-        let (takes, is_own_thread) = (self.flow.takes_inputs(), self.wakes_own_thread());
+        let takes = self.flow.takes_inputs() || self.is_tick_due && self.flow.takes_inputs_with_tick();
+        let is_own_thread = self.wakes_own_thread();
         let inputs = if takes { std::mem::take(&mut self.inbox) } else { Vec::new() };
         let drained_at = self.drained_at;
         self.drained_at = if takes { now } else { drained_at };

@@ -65,6 +65,7 @@ mod router;
 pub mod scenario;
 pub mod seeds;
 mod serving;
+pub mod slow;
 pub mod suite;
 pub mod trace;
 pub mod txns;

@@ -24,7 +24,7 @@ impl Member {
         for to in map.members.iter().map(|member| member.id).filter(|to| *to != from) {
             let mut writer = FrameWriter::default();
             writer.push(&Item::Hello(Hello { cluster, from, to, epoch: map.epoch }));
-            self.send(members_index(to), writer, FrameKind::Messages, env);
+            self.send(members_index(to), writer, FrameKind::Greeting, env);
         }
     }
 
@@ -38,7 +38,7 @@ impl Member {
             None if epoch < hello.epoch => {
                 let mut writer = FrameWriter::default();
                 writer.push(&Item::Hello(Hello { cluster: hello.cluster, from: hello.to, to: hello.from, epoch }));
-                self.send(from, writer, FrameKind::Messages, env);
+                self.send(from, writer, FrameKind::Greeting, env);
             }
             None => {}
         }

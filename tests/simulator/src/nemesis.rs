@@ -14,6 +14,8 @@ use crate::names::members_index;
 use crate::network::MessageFaults;
 use crate::node::Member;
 use crate::scenario::Kind;
+use crate::slow::episode::{self, Episode};
+use crate::slow::fault::Slowness;
 use crate::world::{Phase, World};
 
 /// Maximum time until other members can reach a resumed machine.
@@ -53,7 +55,7 @@ impl World {
             FaultEvent::Isolate { member } => {
                 let others = (0..self.members.len()).filter(|other| *other != member);
                 let pairs = others.flat_map(|other| [(member, other), (other, member)]).collect();
-                self.cut(pairs, 600_000);
+                self.cut(pairs, if self.env.episode.is_some() { episode::ENDS_US } else { 600_000 });
             }
             FaultEvent::EndCut { number } => self.env.network.end_cut(number),
             FaultEvent::Start { member } => return self.start(member),
@@ -74,6 +76,7 @@ impl World {
             }
             FaultEvent::RestoreNetwork => self.env.network.message_faults = MessageFaults::default(),
             FaultEvent::RestoreDisk { member } => self.restore_disk(member),
+            FaultEvent::RestoreSpeed { member } => self.members[member].slowness = Slowness::None,
         }
         Ok(())
     }
@@ -116,6 +119,12 @@ impl World {
                 self.members[index].disk_factor = self.env.rng.within(5..=100);
                 self.restore_disk_later(index);
             }
+            Kind::SlowMember => {
+                self.members[index].slowness = Slowness::draw(&mut self.env.rng);
+                let lasts = self.env.rng.within(1_000_000..=6_000_000);
+                self.env.events.after(lasts, Event::Fault(FaultEvent::RestoreSpeed { member: index }));
+            }
+            Kind::Episode => self.begin_episode(),
             Kind::DiskFull => self.fill_disk(index),
             Kind::FailedSync => self.members[index].disk.fail_sync_after(self.env.rng.below(20)),
             Kind::CrashMapLeader => self.crash_leader_of(GroupId::MAP),
@@ -130,6 +139,21 @@ impl World {
                 self.members[index].set_rate(now, rate);
             }
         }
+    }
+
+    fn begin_episode(&mut self) {
+        let now = self.env.events.now();
+        if self.env.episode.is_some() || now < episode::BEGINS_US {
+            return;
+        }
+        let episode = Episode::draw(now, &self.map, &mut self.env.rng);
+        self.env.trace.record(now, format_args!("{episode:?}"));
+        episode.slow.iter().for_each(|(index, slowness)| self.members[*index].slowness = *slowness);
+        self.cut(episode.cut.clone(), episode::ENDS_US);
+        if let Some((member, at)) = episode.loss {
+            self.env.events.after(at - now, Event::Fault(FaultEvent::Isolate { member }));
+        }
+        self.env.episode = Some(episode);
     }
 
     /// Picks a member that can run, with a bias towards leaders.
@@ -415,6 +439,7 @@ impl World {
         let now = self.env.events.now();
         for index in 0..self.members.len() {
             self.restore_disk(index);
+            self.members[index].slowness = Slowness::None;
             self.members[index].disk.forget_power_loss();
             self.members[index].disk.end_damage();
             if self.members[index].paused_until > now {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use annulus_core::bugs::{Bug, planted};
 use annulus_core::frame::Ticket;
 use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item};
+use annulus_core::health::{Path, Rank};
 use annulus_core::id::{GroupId, MemberId, RequestId};
 use annulus_core::lane::{Input, Lane, LeaderChange, Operation, Output, Refusal, Reply, Request};
 use annulus_core::map::Map;
@@ -42,13 +43,15 @@ use crate::keyspaces::sessions::Streams;
 use crate::lane::{Error, LaneThreads, WalDone};
 use crate::locks::all_locks;
 use crate::names::{member_id, members_index, scan_all};
-use crate::network::Delivery;
 use crate::scenario::Scenario;
+use crate::slow::fault::Slowness;
 use crate::txns::agents::TxnRunner;
 use crate::watches::sessions::Serving;
 
 /// Retry delay of the WAL thread when the disk is full.
 const FULL_DISK_PAUSE_US: u64 = 200_000;
+/// Interval at which work on a hung disk looks whether it can continue.
+const HUNG_DISK_PAUSE_US: u64 = 50_000;
 
 /// Ticks between hellos, which announce the member's map epoch as after a reconnect. They are rare, so that reports
 /// usually have to detect outdated maps.
@@ -104,6 +107,7 @@ pub struct Member {
     pub source_lag_us: Vec<u64>,
     /// Multiplier for disk latency.
     pub disk_factor: u64,
+    pub slowness: Slowness,
     pub(super) release: Release,
     pub(super) clock: Clock,
 }
@@ -182,6 +186,8 @@ pub(super) enum ReplyTo {
 pub(super) enum FrameKind {
     /// Messages between replicas, which tolerate duplication.
     Messages,
+    /// The start of a connection, which no member relays.
+    Greeting,
     /// A forwarded request, delivered at most once.
     Forward,
     /// The response to a forwarded request. It may reach a later process of the requesting member.
@@ -209,6 +215,7 @@ impl Member {
             paused_until: 0,
             source_lag_us: vec![0; scenario.slots() + 1],
             disk_factor: 1,
+            slowness: Slowness::None,
             release: Release::default(),
             clock: Clock { base_us: 0, since: 0, rate_per_mille: 1000 },
         }
@@ -335,6 +342,12 @@ impl Member {
     pub fn handle(&mut self, what: NodeEvent, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {
         let now = self.clock.at(env.events.now());
         match what {
+            _ if self.slowness.blocks(&what) => {
+                if let NodeEvent::Round { lane } = what {
+                    self.calls().sensors.reads.begin(lane, now);
+                }
+                env.events.after(HUNG_DISK_PAUSE_US, self.event(what));
+            }
             NodeEvent::Tick => {
                 let tick = scenario.election_timeout / 10;
                 env.events.after(self.clock.real_us(tick), self.event(NodeEvent::Tick));
@@ -347,10 +360,13 @@ impl Member {
                 }
                 self.poll_eviction(env);
                 self.tick_router(env);
+                self.tick_monitor(tick, env);
+                self.tick_readiness(env.events.now());
             }
             NodeEvent::MapStored => self.follow_map(env),
             NodeEvent::Round { lane } => {
                 env.work.rounds += 1;
+                self.calls().sensors.reads.end(lane, now);
                 let output = env.meter.run(|| self.lanes()[lane].round(now))?;
                 env.counters.merge(&self.lanes()[lane].take_counters());
                 if let Some(record) = &mut env.keyspaces {
@@ -367,11 +383,7 @@ impl Member {
                 env.trace
                     .record(env.events.now(), format_args!("member {member} lane {lane}: checkpoint, disk {disk:x?}"));
             }
-            NodeEvent::Unreachable { peer } => {
-                let peer = member_id(peer);
-                self.lanes().iter_mut().for_each(|lane| lane.push(Input::Unreachable(peer)));
-                self.link_lost(peer, env);
-            }
+            NodeEvent::Unreachable { peer } => self.link_lost(member_id(peer), env),
             NodeEvent::Frame { from, bytes } => self.frame(now, from, bytes, env),
             NodeEvent::Request(request) => self.on_request(request, env),
             NodeEvent::Router(what) => self.router_event(what, env),
@@ -400,13 +412,16 @@ impl Member {
 
     /// Schedules a round and WAL work, if the lane needs them.
     fn schedule_work(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) {
+        let now = self.clock.at(env.events.now());
         let lane = &mut self.lanes()[number];
         if lane.schedule_round() {
-            let delay = env.rng.within(10..=80);
+            let read_us = self.slowness.read_us().inspect(|_| self.calls().sensors.reads.begin(number, now));
+            let delay = env.rng.within(10..=80) + read_us.unwrap_or_default();
             env.events.after(delay, self.event(NodeEvent::Round { lane: number }));
         }
         let lane = &mut self.lanes()[number];
         if lane.begin_wal_work() {
+            self.calls().sensors.syncs.begin(number, now);
             let delay = self.disk_time(scenario.sync_us.clone(), env);
             env.events.after(delay, self.event(NodeEvent::WalDone { lane: number }));
         }
@@ -414,10 +429,12 @@ impl Member {
 
     /// Draws the duration of disk work, including any slowdown.
     fn disk_time(&self, ordinary_us: RangeInclusive<u64>, env: &mut Environment) -> u64 {
-        (env.rng.within(ordinary_us) * self.disk_factor).min(LONGEST_DISK_WORK_US)
+        (env.rng.within(ordinary_us) * self.disk_factor + self.slowness.sync_us()).min(LONGEST_DISK_WORK_US)
     }
 
     fn wal_done(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {
+        let now = self.clock.at(env.events.now());
+        self.calls().sensors.syncs.end(number, now);
         let done = env.meter.run(|| self.lanes()[number].wal_done())?;
         let disk = self.disk.fingerprint();
         let member = self.index;
@@ -502,7 +519,12 @@ impl Member {
         let (length, checksum) = frame::read_header(header).expect("the frame is complete");
         assert_eq!(length, bytes.len() - HEADER_BYTES, "the frame is complete");
         let items = env.meter.run(|| frame::read_payload(bytes.slice(HEADER_BYTES..), checksum));
-        for item in items.expect("frames can be read") {
+        self.calls().sensors.received(member_id(from), now);
+        self.take_items(now, from, Path::Direct, items.expect("frames can be read"), env);
+    }
+
+    fn take_items(&mut self, now: Instant, from: usize, path: Path, items: Vec<Item>, env: &mut Environment) {
+        for item in items {
             let process = self.process.as_mut().expect("the member is running");
             match item {
                 Item::Group(message) => {
@@ -520,6 +542,19 @@ impl Member {
                     }
                 }
                 Item::Cancel { ticket, .. } => process.cancel(ReplyTo::Member { peer: from, ticket }, env),
+                Item::Vitals(vitals) => {
+                    process.calls.sensors.senders_of_vitals.insert(member_id(from));
+                    process.calls.monitor.receive(now, member_id(from), path, *vitals);
+                }
+                Item::Relay { to, frame } => {
+                    let relayed = frame::of_item(&Item::Relayed { from: member_id(from), frame });
+                    self.send_on(Path::Direct, to, relayed, FrameKind::Forward, env);
+                }
+                Item::Relayed { from: origin, frame } => {
+                    env.counters.add(Fault::FrameRelayed, 1);
+                    let items = frame::read_relayed(&frame).expect("relayed frames can be read");
+                    self.take_items(now, members_index(origin), Path::Through(member_id(from)), items, env);
+                }
                 Item::Hello(hello) => self.on_hello(from, hello, env),
                 Item::SupportedLevel(level) => self.store_supported_level(from, level),
                 Item::Advertised(_) | Item::Handover => unreachable!("the simulator has no addresses or connections"),
@@ -603,35 +638,11 @@ impl Member {
                     }
                     Reply::Refused(Refusal::NoReplica) => {}
                     Reply::Refused(Refusal::NotLeader { .. }) if self.phase != Phase::Normal => {}
+                    Reply::Refused(Refusal::NotLeader { .. }) if process.lanes[0].lane.rank() == Rank::Hung => {}
                     other => unreachable!("unexpected reply to a stale scan: {other:?}"),
                 }
             }
         }
-    }
-
-    /// Sends a frame to another member, and returns whether it will be delivered.
-    pub(super) fn send(&mut self, to: usize, writer: FrameWriter, kind: FrameKind, env: &mut Environment) -> Delivery {
-        let bytes = env.meter.run(|| writer.finish());
-        env.work.frames += 1;
-        env.work.frame_bytes += bytes.len() as u64;
-        let may_double = matches!(kind, FrameKind::Messages);
-        let now = env.events.now();
-        let fate = env.network.send(now, self.index, to, may_double, &mut env.rng, &mut env.counters);
-        match &fate {
-            Delivery::Arrives(delays) => {
-                for delay in delays {
-                    let what = NodeEvent::Frame { from: self.index, bytes: bytes.clone() };
-                    env.events.after(*delay, Event::Node { member: to, life: None, what });
-                }
-            }
-            Delivery::Lost => {}
-            Delivery::Unreachable => {
-                if env.rng.chance(50) {
-                    env.events.after(1000, self.event(NodeEvent::Unreachable { peer: to }));
-                }
-            }
-        }
-        fate
     }
 }
 

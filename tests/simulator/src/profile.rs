@@ -1,6 +1,6 @@
 //! Named biases of the random parameters of a run.
 
-/// Biases a run towards one class of bugs. All profiles use the same checks.
+/// Biases a run towards one class of bugs. All profiles use the same checks of safety.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
     /// No bias.
@@ -53,11 +53,13 @@ pub enum Profile {
     Restores,
     /// Keyspaces lose the majority of their replicas, and the store is recovered during all kinds of faults.
     Recoveries,
+    /// Members stay slow, and links stay cut. Only this profile checks the progress during its faults.
+    SlowMembers,
 }
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -83,5 +85,6 @@ impl Profile {
         Self::Listings,
         Self::Restores,
         Self::Recoveries,
+        Self::SlowMembers,
     ];
 }

@@ -39,7 +39,7 @@ impl Member {
     pub(super) fn send_supported_level(&mut self, to: usize, env: &mut Environment) {
         if self.release.supported > 0 {
             let frame = FrameWriter::with_supported_level(self.release.supported);
-            self.send(to, frame, FrameKind::Messages, env);
+            self.send(to, frame, FrameKind::Greeting, env);
         }
     }
 

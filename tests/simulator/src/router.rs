@@ -1,18 +1,23 @@
-//! Sends the attempts of a member's requests, and delivers their replies. [`annulus_core::routing`] makes the decisions, as in the server.
+//! Sends the requests and frames of a member on their paths. [`annulus_core::routing`] and [`annulus_core::health`] make the decisions, as
+//! in the server.
 
 use std::time::Duration;
 
-use annulus_core::frame::{FrameWriter, Item, Ticket};
+use annulus_core::frame::{self, FrameWriter, Item, Ticket};
+use annulus_core::health::{Path, Rank};
 use annulus_core::id::{GroupId, MemberId};
-use annulus_core::lane::{Operation, Reply};
+use annulus_core::lane::{Input, Operation, Reply};
 use annulus_core::routing::{NOT_SENT, Next, REPLY_GRACE, Route, View, reply_for_lost_link, reply_for_timeout};
+use bytes::Bytes;
 
 use crate::calls::{Call, Caller, Calls};
 use crate::environment::Environment;
 use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent, RouterEvent};
-use crate::names::members_index;
+use crate::faults::Fault;
+use crate::names::{member_id, members_index};
 use crate::network::Delivery;
 use crate::node::{FrameKind, Member, ReplyTo};
+use crate::slow::episode::Completed;
 
 /// Time for which a link is down after the member has noticed a failure.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -50,7 +55,8 @@ impl Member {
         let Submission { caller, group, operation, timeout, to } = submission;
         let deadline = self.clock_at(env.events.now()) + timeout;
         let route = to.is_none().then(|| Route::new(group, &operation, deadline));
-        self.send_attempt(Call { caller, group, operation, deadline, route, target: to }, env);
+        let started_us = env.events.now();
+        self.send_attempt(Call { caller, group, operation, deadline, started_us, route, target: to }, env);
     }
 
     fn send_attempt(&mut self, mut call: Call, env: &mut Environment) {
@@ -67,11 +73,12 @@ impl Member {
         process.calls.attempts += 1;
         let (attempt, timeout) = (process.calls.attempts, call.deadline.since(now));
         let target = call.target.expect("a call has a route or a target");
-        if target == own {
+        let is_reachable = process.calls.is_reachable(target);
+        if is_reachable && target == own {
             process.count_waits(call.group, &call.operation, env);
             let operation = env.meter.run(|| call.operation.clone());
             process.submit_to_lane(now, call.group, timeout, operation, ReplyTo::Call { attempt });
-        } else if !self.forward(target, attempt, &call, timeout, env) {
+        } else if !is_reachable || !self.forward(target, attempt, &call, timeout, env) {
             self.after(OWN_REPLY_DELAY, NodeEvent::Router(RouterEvent::NotSent { attempt }), env);
         }
         self.calls().open.insert(attempt, call);
@@ -79,9 +86,6 @@ impl Member {
 
     /// Sends an attempt to another member. Returns `false` if this member knows that it was not sent.
     fn forward(&mut self, to: MemberId, attempt: u64, call: &Call, timeout: Duration, env: &mut Environment) -> bool {
-        if !self.calls().is_up(to) {
-            return false;
-        }
         let ticket = Ticket { life: self.life, number: attempt };
         let timeout_ms = u32::try_from(timeout.as_millis()).expect("in range");
         let mut writer = env.meter.run(FrameWriter::default);
@@ -113,13 +117,24 @@ impl Member {
         let next = route.on_reply(target, reply, calls, || now);
         route.check();
         match next {
-            Next::Reply(reply) => self.deliver(call.caller, reply, env),
+            Next::Reply(reply) => {
+                self.check_progress(&call, &reply, env);
+                self.deliver(call.caller, reply, env);
+            }
             Next::Retry(Duration::ZERO) => self.send_attempt(call, env),
             Next::Retry(delay) => {
                 calls.open.insert(attempt, call);
                 self.after(delay, NodeEvent::Router(RouterEvent::Retry { after_attempt: attempt }), env);
             }
         }
+    }
+
+    fn check_progress(&self, call: &Call, reply: &Reply, env: &mut Environment) {
+        let Some(episode) = &mut env.episode else { return };
+        let Call { group, ref operation, deadline, started_us, .. } = *call;
+        let timeout_us = deadline.0 - self.clock_at(started_us).0;
+        let request = Completed { member: self.index, group, operation, reply, started_us, timeout_us };
+        episode.check_request(env.events.now(), &request);
     }
 
     fn deliver(&mut self, caller: Caller, reply: Reply, env: &mut Environment) {
@@ -139,6 +154,10 @@ impl Member {
 
     /// Marks the link to a peer as down, and ends the attempts that were sent over it.
     pub(crate) fn link_lost(&mut self, peer: MemberId, env: &mut Environment) {
+        if self.calls().monitor.paths().contains_key(&peer) {
+            return;
+        }
+        self.lanes().iter_mut().for_each(|lane| lane.push(Input::Unreachable(peer)));
         let until = self.clock_at(env.events.now()) + RECONNECT_DELAY;
         self.calls().down_until.insert(peer, until);
         self.end_attempts(|call| call.target == Some(peer), reply_for_lost_link, env);
@@ -179,5 +198,85 @@ impl Member {
             }
             None => {}
         }
+    }
+}
+
+/// Paths.
+impl Member {
+    /// Passes a sample to the monitor, and executes its decisions.
+    pub(super) fn tick_monitor(&mut self, interval: Duration, env: &mut Environment) {
+        let (own, index, now) = (self.id(), self.index, self.clock_at(env.events.now()));
+        let process = self.process.as_mut().expect("the member is running");
+        let Calls { monitor, sensors, .. } = &mut process.calls;
+        let (sample, rank) = (sensors.sample(now, interval), monitor.ranking().of(own));
+        let Some(map) = &process.map else { return };
+        let update = monitor.sample(now, sample, map, |member| sensors.is_connected(member, now));
+        monitor.check();
+        process.lanes.iter_mut().for_each(|lane| lane.lane.set_ranking(monitor.ranking()));
+        if monitor.ranking().of(own) != rank {
+            env.counters.add(Fault::MemberDemoted, u64::from(rank == Rank::Healthy));
+            env.trace.record(env.events.now(), format_args!("member {index} has {:?}", monitor.vitals()));
+        }
+        for (to, path) in update.sends {
+            let vitals = frame::of_item(&Item::Vitals(Box::new(self.calls().monitor.vitals().clone())));
+            self.send_on(path, to, vitals, FrameKind::Messages, env);
+        }
+        self.end_attempts(
+            |call| call.target.is_some_and(|target| update.lost.contains(&target)),
+            reply_for_lost_link,
+            env,
+        );
+    }
+
+    /// Sends a frame to another member, and returns whether it will be delivered.
+    pub(super) fn send(&mut self, to: usize, writer: FrameWriter, kind: FrameKind, env: &mut Environment) -> Delivery {
+        let bytes = env.meter.run(|| writer.finish());
+        let relay = self.calls().monitor.paths().get(&member_id(to));
+        let path = relay
+            .filter(|_| !matches!(kind, FrameKind::Greeting))
+            .map_or(Path::Direct, |relay| Path::Through(relay.through));
+        self.send_on(path, member_id(to), bytes, kind, env)
+    }
+
+    pub(super) fn send_on(
+        &mut self,
+        path: Path,
+        member: MemberId,
+        bytes: Bytes,
+        kind: FrameKind,
+        env: &mut Environment,
+    ) -> Delivery {
+        if let Path::Through(relay) = path {
+            return self.send_on(
+                Path::Direct,
+                relay,
+                frame::of_item(&Item::Relay { to: member, frame: bytes }),
+                kind,
+                env,
+            );
+        }
+        let to = members_index(member);
+        env.work.frames += 1;
+        env.work.frame_bytes += bytes.len() as u64;
+        let may_double = matches!(kind, FrameKind::Messages | FrameKind::Greeting);
+        let now = env.events.now();
+        let fate = env.network.send(now, self.index, to, may_double, &mut env.rng, &mut env.counters);
+        let now = self.clock_at(now);
+        self.calls().sensors.sent(member, now, fate == Delivery::Unreachable);
+        match &fate {
+            Delivery::Arrives(delays) => {
+                for delay in delays {
+                    let what = NodeEvent::Frame { from: self.index, bytes: bytes.clone() };
+                    env.events.after(*delay, Event::Node { member: to, life: None, what });
+                }
+            }
+            Delivery::Lost => {}
+            Delivery::Unreachable => {
+                if env.rng.chance(50) {
+                    env.events.after(1000, self.event(NodeEvent::Unreachable { peer: to }));
+                }
+            }
+        }
+        fate
     }
 }

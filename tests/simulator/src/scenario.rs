@@ -11,7 +11,7 @@ use annulus_core::lane::LogBudget;
 use crate::locks::Plan;
 use crate::profile::Profile;
 use crate::rng::Rng;
-use crate::{keyspaces, txns, watches};
+use crate::{keyspaces, slow, txns, watches};
 
 /// A kind of fault that is drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +34,10 @@ pub enum Kind {
     /// Messages are lost, late, doubled or out of order.
     MessageFaults,
     SlowDisk,
+    /// A member is slow for some seconds, in one of the ways of [`slow::fault::Slowness`].
+    SlowMember,
+    /// See [`slow::episode`].
+    Episode,
     DiskFull,
     /// A disk fails to persist writes that it has accepted.
     FailedSync,
@@ -240,7 +244,7 @@ impl Scenario {
         scenario.draw_watches(profile, rng);
         scenario.draw_damage(profile, rng);
         // A few small writes fill the smallest budget. With the largest, inputs wait only for checkpoints.
-        scenario.proposed_bytes = *rng.pick(&[1 << 10, 8 << 10, 1 << 20, 1 << 20]);
+        scenario.proposed_bytes = scenario.proposed_bytes.max(*rng.pick(&[1 << 10, 8 << 10, 1 << 20, 1 << 20]));
         scenario
     }
 
@@ -346,7 +350,10 @@ impl Scenario {
 
     /// A third of the general runs have watches, because watches change the timing of followers.
     fn draw_watches(&mut self, profile: Profile, rng: &mut Rng) {
-        if profile == Profile::Watches || profile == Profile::General && self.faulty_us.is_multiple_of(3) {
+        if profile == Profile::Watches
+            || profile == Profile::SlowMembers && rng.chance(300)
+            || profile == Profile::General && self.faulty_us.is_multiple_of(3)
+        {
             self.watches = watches::Plan::draw(rng);
         }
     }
@@ -452,6 +459,7 @@ impl Scenario {
             Profile::Recoveries => self.tune_recoveries(rng),
             Profile::Transactions => self.tune_transactions(rng),
             Profile::Listings => self.tune_listings(rng),
+            Profile::SlowMembers => self.tune_slow_members(rng),
             _ => self.tune_rings(profile),
         }
     }
@@ -563,6 +571,19 @@ impl Scenario {
         (self.clients, self.older_releases) = (0, 0);
         (self.spares, self.replacements, self.command_gap_us) = (0, 0, None);
         self.fault_gap_us = 100 * MILLI..=3000 * MILLI;
+    }
+
+    /// Only the faults of the episode delay requests. No checkpoint is due before its end.
+    fn tune_slow_members(&mut self, rng: &mut Rng) {
+        (self.members, self.replication, self.zones) =
+            *rng.pick(&[(3, 3, 0), (3, 3, 3), (5, 3, 0), (5, 3, 3), (5, 5, 0)]);
+        (self.faults, self.faulty_us) = (vec![(1, Kind::Episode)], slow::episode::ENDS_US);
+        self.fault_gap_us = 100 * MILLI..=500 * MILLI;
+        (self.partitions, self.keys, self.clients, self.forward) = (4, 12, 8, 1000);
+        (self.think_us, self.value_bytes) = (MILLI..=*rng.pick(&[60, 300]) * MILLI, 0..=32);
+        self.sync_us = 200..=3 * MILLI;
+        self.limits = Limits { overlay_bytes: 4 << 20, overlay_age: Duration::from_secs(30) };
+        (self.proposed_bytes, self.log_budget, self.check_every) = (1 << 20, LogBudget::default(), 256);
     }
 
     fn tune_rings(&mut self, profile: Profile) {
@@ -724,6 +745,7 @@ impl Kind {
             (1, Self::DiskFull),
             (1, Self::FailedSync),
             (2, Self::ClockRate),
+            (1, Self::SlowMember),
         ];
         all.into_iter().filter(|_| rng.chance(650)).collect()
     }

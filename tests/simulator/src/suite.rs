@@ -4,7 +4,7 @@ use crate::profile::Profile;
 use crate::world::{Report, run};
 
 /// The seeds that `simulator` runs twice. `seeds` skips them.
-pub const QUICK_SEEDS: [(u64, Profile); 17] = [
+pub const QUICK_SEEDS: [(u64, Profile); 18] = [
     (1, Profile::General),
     (2, Profile::General),
     (3, Profile::Crashes),
@@ -22,6 +22,7 @@ pub const QUICK_SEEDS: [(u64, Profile); 17] = [
     (15, Profile::Listings),
     (16, Profile::Restores),
     (17, Profile::Recoveries),
+    (18, Profile::SlowMembers),
 ];
 
 /// Runs a seed.

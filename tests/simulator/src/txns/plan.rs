@@ -55,6 +55,8 @@ impl Plan {
     /// Draws a workload. Profiles that target other bugs get few transactions, so that these do not hide them.
     pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
         let (txn_clients, think_ms) = match profile {
+            // The holds of a slow coordinator would delay the requests through healthy members.
+            Profile::SlowMembers => return Self::NONE,
             Profile::Recoveries => return Self::NONE,
             Profile::Transactions | Profile::Moments | Profile::Damage | Profile::Listings => {
                 (*rng.pick(&[4, 6, 9]), *rng.pick(&[20, 60, 150]))

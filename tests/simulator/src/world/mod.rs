@@ -89,6 +89,8 @@ pub struct Report {
     pub counters: Counters,
     /// Number of completed client operations.
     pub answered: usize,
+    /// Number of requests whose time was checked.
+    pub timed_requests: u64,
     pub moments: moments::Counts,
     pub keyspaces: Coverage,
     pub listings: BTreeMap<ListingCase, u64>,
@@ -280,6 +282,7 @@ impl World {
             trace: self.env.trace,
             counters: self.env.counters,
             answered,
+            timed_requests: self.env.episode.map_or(0, |episode| episode.checked_requests),
             moments: self.moments.counts,
             keyspaces,
             listings: self.txns.listings,
@@ -384,6 +387,10 @@ impl World {
         if member.process.is_none() || life.is_some_and(|life| life != member.life) {
             return Ok(());
         }
+        if let Some(until) = member.slowness.paused_until(now).filter(|until| *until > member.paused_until) {
+            member.paused_until = until;
+            member.source_lag_us.fill(0);
+        }
         if member.paused_until > now {
             let source = match &what {
                 NodeEvent::Frame { from, .. } => *from,
@@ -400,6 +407,9 @@ impl World {
         let result = member.handle(what, &self.scenario, &mut self.env);
         self.after_disk_work(index, result)?;
         if let Some(violation) = self.env.keyspaces.as_mut().and_then(|record| record.violation.take()) {
+            return Err(violation.into());
+        }
+        if let Some(violation) = self.env.episode.as_mut().and_then(|episode| episode.violation.take()) {
             return Err(violation.into());
         }
         if is_round {
@@ -486,6 +496,7 @@ impl World {
         for (group, term, member) in &elected {
             self.ring.lead(*group, *term, *member)?;
             let now = self.env.events.now();
+            self.env.episode.iter_mut().for_each(|episode| episode.check_election(now, *group));
             self.members.iter().try_for_each(|member| self.ring.check_leases(member, &self.map, now))?;
         }
         if !elected.is_empty() && self.phase == Phase::Faulty {

@@ -91,6 +91,7 @@ fn targeted_profiles_pass_without_planted_bugs() {
         Profile::Listings,
         Profile::Restores,
         Profile::Recoveries,
+        Profile::SlowMembers,
     ];
     let others = Profile::ALL.into_iter().filter(|profile| !own_tests.contains(profile));
     let failures: Vec<String> =
@@ -168,6 +169,13 @@ fn pages_show_transactions_completely_or_not_at_all() {
         println!("{case:?}: {count}");
         assert!(count >= runs.len() as u64, "{case:?} is too rare");
     }
+}
+
+#[test]
+fn requests_succeed_in_time_while_members_are_slow() {
+    let timed = passed_runs(Profile::SlowMembers, |report| report.timed_requests);
+    println!("{} seeds, {} timed requests", timed.len(), timed.iter().sum::<u64>());
+    assert!(timed.iter().all(|requests| *requests >= 10), "too few requests were timed: {timed:?}");
 }
 
 #[test]

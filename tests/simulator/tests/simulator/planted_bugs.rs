@@ -102,6 +102,26 @@ fn a_wal_dropped_before_the_checkpoint_is_durable_is_caught() {
 }
 
 #[test]
+fn a_slow_member_that_leads_with_a_hung_disk_is_caught() {
+    is_caught(Bug::HungDiskIgnored, Profile::SlowMembers);
+}
+
+#[test]
+fn a_slow_member_that_hands_over_although_all_are_slow_is_caught() {
+    is_caught(Bug::SlowWithoutComparison, Profile::SlowMembers);
+}
+
+#[test]
+fn a_slow_member_without_a_probation_is_caught() {
+    is_caught(Bug::NoProbation, Profile::SlowMembers);
+}
+
+#[test]
+fn a_cut_link_without_a_relay_is_caught() {
+    is_caught(Bug::NoRelay, Profile::SlowMembers);
+}
+
+#[test]
 fn an_append_that_waits_for_a_commit_is_caught() {
     is_caught(Bug::AppendWaitsForCommit, Profile::Crashes);
 }

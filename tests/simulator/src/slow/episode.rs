@@ -1,0 +1,149 @@
+//! Faults that last for most of a run, and the progress that the store must make during them.
+//!
+//! ```text
+//!  faults begin ──leaderships move, relays start──▶ settled: each request succeeds in time, and no leader changes
+//! ```
+
+use std::collections::BTreeMap;
+
+use annulus_core::id::GroupId;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::Map;
+use annulus_core::partition::Consistency;
+
+use crate::names::{member_id, members_index};
+use crate::rng::Rng;
+use crate::slow::fault::Slowness;
+
+const SECOND: u64 = 1_000_000;
+/// Start and end of an episode.
+pub(crate) const BEGINS_US: u64 = 4 * SECOND;
+pub(crate) const ENDS_US: u64 = 28 * SECOND;
+/// Times until the store has settled: after a hung disk, a cut or a crash, and after a member has become slow.
+const FAILED_SETTLES_US: u64 = 5 * SECOND;
+const SLOW_SETTLES_US: u64 = 15 * SECOND;
+/// Time of a request that waits for no slow member. Each slow member needs longer.
+const FAST_US: u64 = 50_000;
+/// Elections that one slow member may cause in a group. Its first freeze costs two, and its second one three.
+const MAX_ELECTIONS: usize = 5;
+
+/// A broken promise about progress.
+#[derive(Debug, thiserror::Error)]
+pub enum Violation {
+    #[error("a request for {group} through member {member} took {took_us} µs, and got {reply:?}")]
+    NoProgress { member: usize, group: GroupId, took_us: u64, reply: Box<Reply> },
+    #[error("election {number} of {group} was needless")]
+    NeedlessElection { group: GroupId, number: usize },
+}
+
+/// The faults of an episode, and the state of its checks.
+#[derive(Debug, Default)]
+pub struct Episode {
+    pub(crate) slow: BTreeMap<usize, Slowness>,
+    /// Blocked links (from, to).
+    pub(crate) cut: Vec<(usize, usize)>,
+    /// A healthy member that is cut off from all others, and the time of that.
+    pub(crate) loss: Option<(usize, u64)>,
+    settled_at: u64,
+    /// Time of the syncs that a majority needs.
+    sync_us: u64,
+    max_elections: usize,
+    elections: BTreeMap<GroupId, usize>,
+    pub(crate) checked_requests: u64,
+    pub(crate) violation: Option<Violation>,
+}
+
+/// A client's request that a member has completed.
+pub(crate) struct Completed<'a> {
+    pub(crate) member: usize,
+    pub(crate) group: GroupId,
+    pub(crate) operation: &'a Operation,
+    pub(crate) reply: &'a Reply,
+    pub(crate) started_us: u64,
+    pub(crate) timeout_us: u64,
+}
+
+impl Episode {
+    pub(crate) fn draw(now: u64, map: &Map, rng: &mut Rng) -> Self {
+        let (_, leader) = map.group(GroupId(1)).expect("a store has a partition");
+        let (first, members) = (members_index(leader), map.members.len());
+        let second = (first + 1 + rng.index(members - 1)) % members;
+        let mut episode = Self { settled_at: now, ..Self::default() };
+        match rng.below(8) {
+            0 => {
+                episode.sync_us = rng.within(100_000..=1_200_000);
+                episode.slow.extend((0..members).map(|member| (member, Slowness::SlowSyncs(episode.sync_us))));
+            }
+            1 => {
+                episode.sync_us = rng.within(150_000..=400_000);
+                episode.add(now, first, Slowness::SlowSyncs(episode.sync_us));
+                episode.loss = Some((second, episode.settled_at - FAILED_SETTLES_US));
+            }
+            2 => episode.add_cut(now, first, second, rng),
+            _ => episode.draw_minority(now, [first, second], map, rng),
+        }
+        episode
+    }
+
+    /// Draws faults that leave each group a healthy and connected majority.
+    fn draw_minority(&mut self, now: u64, members: [usize; 2], map: &Map, rng: &mut Rng) {
+        self.add(now, members[0], Slowness::draw(rng));
+        let mut groups = map.groups().skip(1).filter_map(|group| map.group(group));
+        let is_minority = groups
+            .all(|(voters, _)| voters.len() >= 5 || members.iter().any(|index| !voters.contains(&member_id(*index))));
+        if is_minority {
+            self.add(now, members[1], Slowness::draw(rng));
+        }
+        if rng.chance(400) {
+            let other = (members[1] + 1 + rng.index(map.members.len() - 1)) % map.members.len();
+            // Among three members, the first one may have to relay.
+            let can_relay = map.members.len() > 3 || !self.is_paused(members[0]);
+            self.add_cut(now, members[1], if can_relay { other } else { members[0] }, rng);
+        }
+    }
+
+    fn add(&mut self, now: u64, member: usize, slowness: Slowness) {
+        let is_hung = matches!(slowness, Slowness::HungSyncs | Slowness::HungReads);
+        self.settled_at = self.settled_at.max(now + if is_hung { FAILED_SETTLES_US } else { SLOW_SETTLES_US });
+        self.max_elections += MAX_ELECTIONS;
+        self.slow.insert(member, slowness);
+    }
+
+    fn add_cut(&mut self, now: u64, one: usize, other: usize, rng: &mut Rng) {
+        self.cut = rng.pick(&[vec![(one, other)], vec![(other, one)], vec![(one, other), (other, one)]]).clone();
+        // A slow member can compare itself only when it hears the others again.
+        self.settled_at = self.settled_at.max(now + FAILED_SETTLES_US * if self.slow.is_empty() { 1 } else { 2 });
+    }
+
+    fn is_paused(&self, member: usize) -> bool {
+        matches!(self.slow.get(&member), Some(Slowness::Paused { .. }))
+    }
+
+    /// Checks a get or a write. That includes those through a member with a slow or hung disk, which must forward them.
+    pub(crate) fn check_request(&mut self, now: u64, request: &Completed) {
+        let Completed { member, group, operation, reply, started_us, timeout_us } = *request;
+        let limit_us = match operation {
+            Operation::Get { consistency: Consistency::Linearizable, .. } => FAST_US,
+            // A write waits for the running sync and for its own.
+            Operation::Write(_) => FAST_US + 2 * self.sync_us,
+            _ => return,
+        };
+        let is_exempt = self.is_paused(member) || self.loss.is_some_and(|(lost, _)| lost == member);
+        if is_exempt || started_us < self.settled_at || now >= ENDS_US || timeout_us < limit_us {
+            return;
+        }
+        self.checked_requests += 1;
+        let took_us = now - started_us;
+        if took_us > limit_us || !matches!(reply, Reply::Get(_) | Reply::Write(_)) {
+            self.violation = Some(Violation::NoProgress { member, group, took_us, reply: Box::new(reply.clone()) });
+        }
+    }
+
+    /// Counts a new leader.
+    pub(crate) fn check_election(&mut self, now: u64, group: GroupId) {
+        let number = *self.elections.entry(group).and_modify(|number| *number += 1).or_insert(1);
+        if now < ENDS_US && (now >= self.settled_at || number > self.max_elections) {
+            self.violation = Some(Violation::NeedlessElection { group, number });
+        }
+    }
+}
