@@ -146,6 +146,14 @@ pub(crate) const STEPS: &[Step] = &[
         inputs: Some(Inputs { package: "annulus", paths: &["tests/compatibility"] }),
         ..CHECK
     },
+    Step {
+        name: "slow-members",
+        command: "tests/slow/run -m unittest",
+        needs: &[Tool::Python, Tool::Strace, Tool::Namespaces],
+        lane: Lane::WholeForeground,
+        inputs: Some(Inputs { package: "annulus", paths: &["tests/slow"] }),
+        ..CLIENT
+    },
     Step { name: "python", command: "python3 -m unittest", folder: PYTHON, needs: &[Tool::Python], ..CLIENT },
     Step { name: "javascript", command: "node --test", folder: JAVASCRIPT, needs: &[Tool::Node], ..CLIENT },
     // Without the result cache, because the tests depend on the stores that they start.
@@ -264,7 +272,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "shellcheck",
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/buckets tests/campaign tests/compatibility/released tests/etcd/cluster tests/etcd/programs tests/etcd/run",
+        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/buckets tests/campaign tests/compatibility/released tests/etcd/cluster tests/etcd/programs tests/etcd/run tests/slow/run",
         needs: &[Tool::Shellcheck],
         ..CHECK
     },
@@ -276,7 +284,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "ruff-format",
-        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/monitoring",
+        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/monitoring tests/slow",
         needs: &[Tool::Ruff],
         ..CHECK
     },

@@ -23,6 +23,7 @@ pub(crate) enum Tool {
     Protoc,
     Prometheus,
     Promtool,
+    Strace,
     /// The right to create namespaces of Linux, and the program `ip`.
     Namespaces,
     /// The commit of the last release. A shallow clone or a source archive lacks it.
@@ -51,6 +52,7 @@ impl Tool {
             Tool::Protoc => "protoc",
             Tool::Prometheus => "Prometheus",
             Tool::Promtool => "promtool",
+            Tool::Strace => "strace",
             Tool::Namespaces => "iproute2 with user namespaces",
             Tool::History => "the git history",
         }
@@ -79,6 +81,7 @@ impl Tool {
             Tool::Protoc => "protoc --descriptor_set_out=/dev/null google/protobuf/descriptor.proto",
             Tool::Prometheus => "prometheus --version",
             Tool::Promtool => "promtool --version",
+            Tool::Strace => "strace --output=/dev/null true",
             Tool::Namespaces => "unshare --map-root-user --net --mount --pid --fork --mount-proc ip link set lo up",
             Tool::History => "tests/compatibility/released commit",
         }
@@ -105,6 +108,7 @@ impl Tool {
             Tool::Maven => "apt install maven default-jdk-headless",
             Tool::Protoc => "apt install protobuf-compiler libprotobuf-dev",
             Tool::Prometheus | Tool::Promtool => "apt install prometheus",
+            Tool::Strace => "apt install strace",
             Tool::Namespaces => "apt install iproute2 util-linux mount",
             Tool::History => "git fetch --unshallow",
         }

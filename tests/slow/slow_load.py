@@ -1,0 +1,68 @@
+"""Requests at a fixed rate, through a load balancer that probes the members."""
+
+import itertools
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+from slow_store import Member, RequestError
+
+REQUESTS_PER_SECOND = 40
+PROBE_INTERVAL_S = 0.5
+
+
+@dataclass(frozen=True)
+class Result:
+    """One request. It has started `started_s` after the load."""
+
+    started_s: float
+    took_s: float
+    error: str | None
+
+
+def run_load(members: list[Member], request: Callable[[Member, int], object], seconds: int) -> list[Result]:
+    """Sends numbered requests to the ready members in turn, or to all if none is ready. Retries no request."""
+    is_ready, ended, began = {member.name: True for member in members}, threading.Event(), time.monotonic()
+
+    def probe(member: Member) -> None:
+        while not ended.is_set():
+            is_ready[member.name] = member.is_ready()
+            ended.wait(PROBE_INTERVAL_S)
+
+    def send(number: int) -> Result:
+        targets = [member for member in members if is_ready[member.name]] or members
+        started, error = time.monotonic(), None
+        try:
+            request(targets[number % len(targets)], number)
+        except RequestError as failure:
+            error = str(failure)
+        return Result(started - began, time.monotonic() - started, error)
+
+    with ThreadPoolExecutor(max_workers=256) as threads:
+        probes, sent = [threads.submit(probe, member) for member in members], []
+        try:
+            for number in range(seconds * REQUESTS_PER_SECOND):
+                ended.wait(began + number / REQUESTS_PER_SECOND - time.monotonic())
+                sent.append(threads.submit(send, number))
+        finally:
+            ended.set()
+        for finished in probes:
+            finished.result()
+        return [result.result() for result in sent]
+
+
+def after(seconds: float, results: list[Result]) -> list[Result]:
+    return [result for result in results if result.started_s >= seconds]
+
+
+def percentile_s(share: float, results: list[Result]) -> float:
+    return sorted(result.took_s for result in results)[int(len(results) * share)]
+
+
+def longest_pause_s(results: list[Result]) -> float:
+    """Returns the longest time in which no request has succeeded."""
+    successes = [result.started_s + result.took_s for result in results if result.error is None]
+    times = sorted([0, *successes, results[-1].started_s])
+    return max(later - earlier for earlier, later in itertools.pairwise(times))

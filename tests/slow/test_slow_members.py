@@ -1,0 +1,178 @@
+"""The bounds of docs/guarantees.md, with real processes."""
+
+import http.client
+import json
+import os
+import signal
+import subprocess
+import time
+import unittest
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+
+import slow_faults as faults
+from slow_load import Result, after, percentile_s, run_load
+from slow_store import ADMIN_PORT, CLIENT_PORT, Member, RequestError, annulus, until
+
+LEASE = {"ID": 7, "TTL": 10}
+# Each fault would delay a third of the requests by more.
+FAST_S = 0.1
+COLD_KEYS = 1500
+
+
+def put(member: Member, number: int) -> None:
+    member.send(f"PUT /v1/kv/key-{number}", number)
+
+
+def put_or_renew(member: Member, number: int) -> None:
+    if number % 41:
+        put(member, number)
+    elif b'"TTL":"10"' not in (body := member.send("POST /v3/lease/keepalive", {"ID": LEASE["ID"]})):
+        raise RequestError(f"{member.name} has not renewed the lease: {body!r}")
+
+
+def get_cold_key(member: Member, number: int) -> None:
+    member.send(f"GET /v1/kv/cold-{number * 7 % COLD_KEYS}")
+
+
+def metric(members: list[Member], name: str) -> float:
+    lines = [line for member in members for line in member.send("GET /metrics").decode().splitlines()]
+    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"annulus_{name}"))
+
+
+class SlowMembers(unittest.TestCase):
+    """The faulty member leads a third of the partitions, and the keyspace of the lease."""
+
+    def start(self, **environment: str) -> None:
+        self.members = self.enterContext(annulus(**environment))
+        self.faulty, self.second, self.third = self.members
+
+    def logs(self) -> str:
+        return "".join(f"\n{it.name}:\n{b''.join(it.log[-20:]).decode()}" for it in self.members)
+
+    def assert_served(self, results: list[Result], limit_s: float = FAST_S) -> None:
+        self.assertEqual([result for result in results if result.error][:5], [], self.logs())
+        self.assertLess(percentile_s(0.9, results), limit_s, self.logs())
+
+    def assert_reported(self, cause: str, *members: Member) -> None:
+        listed = until("a fault is reported", lambda: self.third.json("GET /v1/ring").get("faults"), 10)
+        self.assertEqual([fault["cause"] for fault in listed], [cause], listed)
+        command = [os.environ["ANNULUS_BIN"], "status", "--endpoint", f"{self.third.ip}:{CLIENT_PORT}"]
+        status = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+        summary = listed[0]["message"].split(":")[0]
+        self.assertTrue(all(member.name in summary for member in members), summary)
+        self.assertIn(summary, status.stdout)
+
+    @contextmanager
+    def served_during(self, fault: AbstractContextManager[None], within_s: int, for_s: int = 6) -> Iterator[None]:
+        """Checks requests, a lease and a watch at each member. The fault continues in the block."""
+        watches = [self.watch(member) for member in self.members]
+        self.third.send("POST /v3/lease/grant", LEASE)
+        with fault:
+            results = run_load(self.members, put_or_renew, within_s + for_s)
+            self.assert_served(after(within_s, results))
+            written = {f"key-{number}" for number, result in enumerate(results) if number % 41 and not result.error}
+            for keys in watches:
+                missing = set(written)
+                while missing:
+                    missing.discard(next(keys))
+            yield
+
+    def watch(self, member: Member) -> Iterator[str]:
+        connection = self.enterContext(closing(http.client.HTTPConnection(member.ip, CLIENT_PORT, timeout=10)))
+        connection.request("GET", "/v1/watch?prefix=key-")
+        response, deadline = self.enterContext(connection.getresponse()), time.monotonic() + 60
+
+        def keys() -> Iterator[str]:
+            for line in response:
+                self.assertLess(time.monotonic(), deadline, f"the watch at {member.name} lacks a key")
+                if line.startswith(b"data:"):
+                    yield json.loads(line[5:]).get("key", "")
+
+        return keys()
+
+    def assert_all_features_work(self, member: Member) -> None:
+        keys = [f"{member.name}/{number}" for number in range(32)]
+        puts = [{"put": {"key": key, "value": "x"}} for key in keys]
+        self.assertTrue(member.json("POST /v1/txn", {"then": puts})["committed"])
+        self.assertEqual(len(member.json(f"GET /v1/kv?prefix={member.name}/")["items"]), len(keys))
+        for number in range(16):
+            member.send(f"POST /v1/locks/{member.name}-{number}", {"owner": "test", "ttl_ms": 1000})
+        member.send("GET /admin/v1/plan", port=ADMIN_PORT)
+        self.assertEqual([it.get("error") for it in member.json("GET /v1/overview")["members"]], [None] * 3)
+
+    def test_a_member_with_a_hung_disk_forwards_requests_and_leads_again_after_a_probation(self) -> None:
+        self.start()
+        connection = self.enterContext(closing(http.client.HTTPConnection(self.faulty.ip, CLIENT_PORT, timeout=5)))
+        connection.request("GET", "/v1/ring")
+        connection.getresponse().read()
+        with self.served_during(faults.slow_syncs(self.faulty, faults.HUNG_MS), within_s=5, for_s=8):
+            connection.request("PUT", "/v1/kv/forwarded", b"x")
+            with connection.getresponse() as response:
+                self.assertEqual((response.status, response.will_close), (201, True))
+            self.assertRaisesRegex(RequestError, "503.*hung disk", self.faulty.send, "GET /readyz")
+            self.assert_reported("hung_disk", self.faulty)
+            self.assert_all_features_work(self.faulty)
+        until("the member is ready", self.faulty.is_ready)
+        self.assertEqual(self.faulty.status()["leaders"], 0)
+        until("the member leads again", lambda: self.faulty.status()["leaders"])
+
+    def test_a_member_with_a_slow_disk_leads_nothing_but_counts_for_a_majority(self) -> None:
+        self.start()
+        with self.served_during(faults.slow_syncs(self.faulty, 400), within_s=15):
+            self.assert_reported("slow_disk", self.faulty)
+            self.assertEqual((self.faulty.is_ready(), self.faulty.status()["leaders"]), (True, 0))
+            self.assertIn(self.faulty.name, [it.get("waited_for") for it in self.third.json("GET /v1/slow")["requests"]])
+            os.kill(self.second.pid, signal.SIGKILL)
+            self.assert_served(after(6, run_load(self.members, put, 9)), limit_s=1.5)
+
+    def test_no_leader_changes_if_all_disks_are_slow(self) -> None:
+        self.start()
+        run_load(self.members, put, 4)
+        elections = metric(self.members, "elections_total")
+        with ExitStack() as stack:
+            for member in self.members:
+                stack.enter_context(faults.slow_syncs(member, 400))
+            self.assert_served(run_load(self.members, put, 10), limit_s=1.5)
+            self.assertNotIn("faults", self.third.json("GET /v1/ring"))
+        self.assertEqual(metric(self.members, "elections_total"), elections)
+        self.assertGreater(elections, 0)
+
+    def test_requests_leave_a_member_with_a_starved_cpu(self) -> None:
+        self.start()
+        with self.served_during(faults.starved_cpu(self.faulty), within_s=15):
+            self.assert_reported("starved_cpu", self.faulty)
+
+    def test_later_freezes_cost_nothing(self) -> None:
+        self.start()
+        with self.served_during(faults.freezes(self.faulty), within_s=11, for_s=9):
+            until("the pauses are reported", lambda: b"repeated pauses" in self.third.send("GET /v1/ring"), 10)
+            self.assertEqual(until("the member responds", self.faulty.status)["leaders"], 0)
+
+    def test_both_ends_of_a_cut_link_serve_everything(self) -> None:
+        self.start()
+        with self.served_during(faults.cut_link(self.faulty, self.second), within_s=5):
+            self.assert_reported("link_down", self.faulty, self.second)
+            for member in self.members:
+                self.assertTrue(member.is_ready())
+                self.assert_all_features_work(member)
+        self.assert_served(run_load(self.members, put, 4))
+        until("the link is up", lambda: "faults" not in self.third.json("GET /v1/ring"))
+
+    def start_with_cold_keys(self) -> None:
+        self.start(ANNULUS_CACHE_BYTES="1MiB", ANNULUS_OVERLAY_MAX_AGE="1s")
+        for number in range(COLD_KEYS):
+            self.third.send(f"PUT /v1/kv/cold-{number}", "x" * 3000, timeout_s=10)
+        until("the keys are on the disk", lambda: metric(self.members, "lane_overlay_bytes") == 0)
+
+    def test_gets_leave_a_member_with_slow_reads(self) -> None:
+        self.start_with_cold_keys()
+        with faults.slow_reads(self.faulty, 150):
+            self.assert_served(after(15, run_load(self.members, get_cold_key, 19)))
+            self.assertIn("slow_reads", self.logs())
+
+    def test_gets_leave_a_member_whose_reads_hang(self) -> None:
+        self.start_with_cold_keys()
+        with faults.slow_reads(self.faulty, faults.HUNG_MS):
+            self.assert_served(after(7, run_load(self.members, get_cold_key, 11)))
+            self.assertFalse(self.faulty.is_ready())
