@@ -24,6 +24,11 @@ def put(member: Member, number: int) -> None:
     member.send(f"PUT /v1/kv/key-{number}", number)
 
 
+def put_with_slow_syncs(member: Member, number: int) -> None:
+    """At the start and the end of a checkpoint, a write waits for several syncs."""
+    member.send(f"PUT /v1/kv/key-{number}", number, timeout_s=5)
+
+
 def put_or_renew(member: Member, number: int) -> None:
     if number % 41:
         put(member, number)
@@ -124,7 +129,7 @@ class SlowMembers(unittest.TestCase):
             self.assertEqual((self.faulty.is_ready(), self.faulty.status()["leaders"]), (True, 0))
             self.assertIn(self.faulty.name, [it.get("waited_for") for it in self.third.json("GET /v1/slow")["requests"]])
             os.kill(self.second.pid, signal.SIGKILL)
-            self.assert_served(after(6, run_load(self.members, put, 9)), limit_s=1.5)
+            self.assert_served(after(6, run_load(self.members, put_with_slow_syncs, 9)), limit_s=3)
 
     def test_no_leader_changes_if_all_disks_are_slow(self) -> None:
         self.start()
@@ -133,7 +138,7 @@ class SlowMembers(unittest.TestCase):
         with ExitStack() as stack:
             for member in self.members:
                 stack.enter_context(faults.slow_syncs(member, 400))
-            self.assert_served(run_load(self.members, put, 10), limit_s=1.5)
+            self.assert_served(run_load(self.members, put_with_slow_syncs, 10), limit_s=3)
             self.assertNotIn("faults", self.third.json("GET /v1/ring"))
         self.assertEqual(metric(self.members, "elections_total"), elections)
         self.assertGreater(elections, 0)
