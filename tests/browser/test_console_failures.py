@@ -1,5 +1,7 @@
 """The console while members fail."""
 
+import json
+
 from console_case import ConsoleCase
 from shared import Store, until
 
@@ -32,6 +34,25 @@ class Failures(ConsoleCase):
         self.store.run_members()
         self.tab.see("3 of 3", ".tiles")
         self.tab.see("8 of 8", ".tiles")
+
+    def test_the_overview_names_the_member_and_the_cause_of_a_fault(self) -> None:
+        self.open()
+        self.tab.see("3 of 3", ".tiles")
+        self.tab.see("8 of 8", ".tiles")
+        ring = json.loads(self.send("GET", "/v1/ring").body)
+        ids = {member["name"]: member["id"] for member in ring["members"]}
+
+        def fault(name: str, cause: str, **fields: object) -> dict[str, object]:
+            return {"member": ids[name], "name": name, "cause": cause, "message": f"about {name}", **fields}
+
+        ring["faults"] = [fault("node-1", "link_down", other_member=ids["node-2"]), fault("node-3", "hung_disk", probation_ms=9000)]
+        self.tab.mock({"/v1/ring": lambda: ring})
+        self.tab.see("Link down: about node-1.", ".health")
+        self.tab.see_row("Members", "node-2", "Link down")
+        self.tab.see_row("Members", "node-3", "On probation")
+        ring["faults"] = [fault("node-2", "hung_disk"), fault("node-3", "hung_disk")]
+        self.tab.see("8 partitions have no majority with working disks", ".health")
+        self.tab.see_row("Members", "node-2", "Hung disk", first=True)
 
     def test_the_page_survives_the_member_that_serves_it(self) -> None:
         self.store.write({"survivor/a": ""})

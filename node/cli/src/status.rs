@@ -7,11 +7,11 @@ use annulus_client::admin::Admin;
 use annulus_client::backup::{Restore, Stage};
 use annulus_client::keyspaces::List;
 use annulus_client::node::{Disk, Nodes};
-use annulus_client::{Client, MemberId, Ring, state_text};
+use annulus_client::{Client, Fault, MemberId, Ring, state_text};
 use annulus_command::exit::Failure;
 use annulus_command::integrity::{Findings, Platform, Presence};
 use annulus_command::output::{self, Format};
-use annulus_command::{keyspaces, plan, ring, troubleshooting};
+use annulus_command::{faults, keyspaces, plan, ring, troubleshooting};
 use annulus_security::reports::Reports;
 use annulus_tls::unix_time;
 use serde_json::json;
@@ -35,12 +35,14 @@ const READY_POLL: Duration = Duration::from_millis(50);
 const PARTITIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Results of a member's health checks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Health {
     alive: bool,
     ready: bool,
     /// `None` if the member does not report disk usage.
     disk: Option<Disk>,
+    /// The faults in the store that this member knows.
+    faults: Vec<Fault>,
 }
 
 impl Health {
@@ -75,10 +77,25 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     if let Some(restore) = &restore {
         return Err(Failure::Unavailable(describe_restore(restore)).see("restoring"));
     }
+    if let Some(problem) = blocked_writes(&ring, &health) {
+        return Err(Failure::Unavailable(problem).see(troubleshooting::FAULTS));
+    }
     match findings.problem() {
         Some(problem) if ring.leaderless() == 0 => Err(Failure::Damaged(problem)),
         _ => check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER)),
     }
+}
+
+/// Returns the faults that any member reports.
+fn known_faults(ring: &Ring, health: &[Health]) -> Vec<Fault> {
+    Fault::merge(health.iter().flat_map(|health| &health.faults).chain(ring.faults()).cloned())
+}
+
+fn blocked_writes(ring: &Ring, health: &[Health]) -> Option<String> {
+    // If no member responds at its own address, this client reaches the store in another way.
+    let is_reachable = health.iter().any(|health| health.alive);
+    let down = ring::by_name(ring).into_iter().zip(health).filter(|(_, health)| is_reachable && !health.alive);
+    faults::blocked_writes(ring, &known_faults(ring, health), &Vec::from_iter(down.map(|(member, _)| member.id)))
 }
 
 /// Returns a client for requests to all partitions. They need the right `admin`, and all leaders.
@@ -170,10 +187,12 @@ async fn check_health(nodes: &Nodes, ring: &Ring) -> Vec<Health> {
             let alive = nodes.healthy(&address).await.unwrap_or(false);
             let ready = alive && is_ready(&nodes, &address).await;
             let disk = if alive { nodes.disk(&address).await.unwrap_or_default() } else { None };
-            (place, Health { alive, ready, disk })
+            let ring = if alive { nodes.ring(&address).await.ok() } else { None };
+            let faults = ring.map(|ring| ring.faults().to_vec()).unwrap_or_default();
+            (place, Health { alive, ready, disk, faults })
         });
     }
-    let mut health = vec![Health { alive: false, ready: false, disk: None }; ring.members.len()];
+    let mut health = vec![Health::default(); ring.members.len()];
     while let Some(joined) = requests.join_next().await {
         if let Ok((place, result)) = joined {
             health[place] = result;
@@ -219,6 +238,10 @@ fn write_text(
     let head = ["member", "state", "alive", "ready", "leads", "address"];
     for line in output::table(&head, &[4], &rows.collect::<Vec<_>>()) {
         writeln!(out, "{line}")?;
+    }
+    let faults = faults::lines(&known_faults(ring, health));
+    if !faults.is_empty() {
+        writeln!(out, "\n{}", faults.join("\n"))?;
     }
     let resizing = ring.resizing();
     if resizing > 0 {
@@ -304,7 +327,7 @@ fn write_json(
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
         "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(), "unfinished_restore": restore,
-        "nearly_full_keyspaces": full_keyspaces,
+        "nearly_full_keyspaces": full_keyspaces, "faults": known_faults(ring, health),
         "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
     writeln!(out, "{status}")
@@ -339,7 +362,7 @@ mod tests {
             [(21, 100, None), (20, 100, Some("node-1 80 %")), (0, 7, Some("node-1 100 %")), (0, 0, None)]
         {
             let disk = Some(Disk { free_bytes, total_bytes });
-            let health = [Health { alive: true, ready: true, disk }];
+            let health = [Health { alive: true, ready: true, disk, ..Health::default() }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
             write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
             write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None, None).unwrap();
@@ -366,7 +389,7 @@ mod tests {
             "members": [member(1), member(2)], "assignments": [assignment(0, &[1, 2]), assignment(1, &[1])],
         }));
         let ring: Ring = ring.unwrap();
-        let health = |alive| Health { alive, ready: alive, disk: None };
+        let health = |alive| Health { alive, ready: alive, ..Health::default() };
         let text = missing_members(&ring, &[health(true), health(false)]).unwrap();
         assert!(text.starts_with("2 partitions have only one replica") && text.ends_with("Start node-2."), "{text}");
         assert_eq!(missing_members(&ring, &[health(true), health(true)]), None);
@@ -383,7 +406,7 @@ mod tests {
             "cluster": "00010203-0405-0607-0809-0a0b0c0d0e0f", "epoch": 1, "partitions": 1, "replication_factor": 3,
             "members": Vec::from_iter(members), "assignments": [{"partition": 0, "replicas": ids, "leader": ids[0]}],
         }));
-        let health = [true, true, false].map(|alive| Health { alive, ready: alive, disk: None });
+        let health = [true, true, false].map(|alive| Health { alive, ready: alive, ..Health::default() });
         let reports = [Presence::Denied, Presence::Denied, Presence::Silent("refused".to_owned())];
         let (findings, mut text) =
             (Findings(reports.map(|presence| Report { presence, ..Report::default() }).into()), Vec::new());
@@ -404,7 +427,7 @@ mod tests {
             ([led, none, none, unknown], "1 of 4 partitions have a leader, 1 unknown", (2, 1), 4),
         ] {
             let ring = ring(&leaders);
-            let health = [Health { alive: true, ready: true, disk: None }];
+            let health = [Health { alive: true, ready: true, ..Health::default() }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
             write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
             write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None, None).unwrap();

@@ -19,6 +19,7 @@ use crate::check::Integrity;
 use crate::client::Client;
 use crate::connection::Failure;
 use crate::error::{Error, Result};
+use crate::fault::Fault;
 use crate::options::ttl_text;
 use crate::request::json;
 use crate::ring::Ring;
@@ -91,6 +92,12 @@ impl Status {
     /// Returns the checks and the damage of the node's data, or `None` if its release does not report them.
     pub fn integrity(&self) -> Option<Integrity> {
         annulus_api::check::Integrity::deserialize(self.other.get("integrity")?).ok().map(Integrity::from_body)
+    }
+
+    /// Returns the faults in the store that the node knows, including its own.
+    pub fn faults(&self) -> Vec<Fault> {
+        let bodies = self.other.get("faults").and_then(|faults| Vec::deserialize(faults).ok());
+        bodies.into_iter().flatten().map(Fault::from_body).collect()
     }
 }
 

@@ -7,10 +7,11 @@ use annulus_types::member::{MAX_PARTITIONS, MemberState, replica_advice};
 use annulus_types::ring::partition_of;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::fault::Fault;
 use crate::wire::{self, state_of, state_text};
 
 /// The members of a store and the assignment of partitions to them.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct Ring {
     pub cluster: ClusterId,
     /// Increases with every change of members or assignments.
@@ -23,6 +24,28 @@ pub struct Ring {
     leaderless: Vec<Option<bool>>,
     moves: Vec<Move>,
     max_value_bytes: Option<usize>,
+    faults: Vec<Fault>,
+}
+
+/// Ignores the faults, because their times differ in each response.
+impl PartialEq for Ring {
+    fn eq(&self, other: &Self) -> bool {
+        let Self {
+            cluster,
+            epoch,
+            replication_factor,
+            members,
+            assignments,
+            leaderless,
+            moves,
+            max_value_bytes,
+            faults: _,
+        } = self;
+        (cluster, epoch, replication_factor, members)
+            == (&other.cluster, &other.epoch, &other.replication_factor, &other.members)
+            && (assignments, leaderless, moves, max_value_bytes)
+                == (&other.assignments, &other.leaderless, &other.moves, &other.max_value_bytes)
+    }
 }
 
 /// A member of the store. Optional fields are `None` if the responding node does not report them.
@@ -172,6 +195,11 @@ impl Ring {
         self.max_value_bytes
     }
 
+    /// Returns the faults that the responding member knew at that time. [`Client::ring`](crate::Client::ring) can return a cached ring.
+    pub fn faults(&self) -> &[Fault] {
+        &self.faults
+    }
+
     /// Returns the moves in progress.
     pub fn moves(&self) -> &[Move] {
         &self.moves
@@ -209,6 +237,7 @@ fn read_ring(body: api::Ring<'_>) -> Result<Ring, RingError> {
         members,
         moves: body.moves.into_iter().map(read_move).collect(),
         max_value_bytes: body.max_value_bytes,
+        faults: body.faults.into_iter().map(Fault::from_body).collect(),
     })
 }
 
@@ -273,7 +302,7 @@ impl Serialize for Ring {
             moves: moves.collect(),
             max_value_bytes: self.max_value_bytes,
             disk: None,
-            faults: Vec::new(),
+            faults: self.faults.iter().map(Fault::to_body).collect(),
         };
         body.serialize(serializer)
     }
@@ -303,6 +332,15 @@ mod tests {
         assert_eq!(serde_json::to_value(&ring).unwrap(), wire());
         // SHA-256 of `a` begins with 0xca: the upper half.
         assert_eq!(ring.assignment_of(b"a").leader, None);
+    }
+
+    #[test]
+    fn faults_round_trip_but_are_no_change_of_the_ring() {
+        let mut faulty = wire();
+        faulty["faults"] = json!([{"member": "000000000000000a", "name": "node-1", "cause": "pauses", "message": "m"}]);
+        let ring = Ring::deserialize(&faulty).unwrap();
+        assert_eq!(serde_json::to_value(&ring).unwrap(), faulty);
+        assert_eq!(ring, Ring::deserialize(wire()).unwrap());
     }
 
     #[test]

@@ -29,6 +29,15 @@ export interface Move {
   cancelled?: boolean;
 }
 
+export interface Fault {
+  member: string;
+  name: string;
+  cause: string;
+  other_member?: string;
+  probation_ms?: number;
+  message: string;
+}
+
 export interface Ring {
   cluster: string;
   epoch: Integer;
@@ -37,6 +46,7 @@ export interface Ring {
   members: Member[];
   assignments: Assignment[];
   moves: Move[];
+  faults?: Fault[];
 }
 
 export interface Integrity {

@@ -3,6 +3,7 @@
 mod damage;
 #[path = "../../../client/tests/fake/mod.rs"]
 mod fake;
+mod faults;
 mod input;
 mod locks;
 #[cfg(feature = "kube")]

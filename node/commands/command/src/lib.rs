@@ -20,6 +20,7 @@ pub mod check;
 pub mod connect;
 pub mod credentials;
 pub mod exit;
+pub mod faults;
 pub mod input;
 pub mod integrity;
 pub mod keyspaces;

@@ -11,6 +11,8 @@ Documentation:
 
 /// The entry for a store that can't be reached.
 pub const CANNOT_CONNECT: &str = "cannot-connect";
+/// The entry for slow members, hung disks and links that are down.
+pub const FAULTS: &str = "faults";
 /// The general entry, for failures without a known cause.
 pub const FIRST_STEPS: &str = "first-steps";
 /// The entry for a partition without a leader.

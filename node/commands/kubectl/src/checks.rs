@@ -5,6 +5,7 @@
 //!  pods of the store ──┐
 //!  the members ────────┴────────▶ MemberCheck   is the member ready, and how full is its disk?
 //!  the members ─────────────────▶ Findings      is their data damaged?
+//!  the members ─────────────────▶ Fault         is a member slow, or a link down?
 //!  one ready member ────────────▶ its ring      does every partition have a leader?
 //!  StorageAccess resources ─────▶ Rejected      which of them grant nothing?
 //! ```
@@ -15,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_api::route::Route;
-use annulus_client::Ring;
 use annulus_client::check::Integrity;
+use annulus_client::{Fault, Ring};
+use annulus_command::faults;
 use annulus_command::integrity::{Findings, Presence, Report};
 use annulus_crds::labels;
 use annulus_crds::storage_cluster::MemberStatus;
@@ -53,6 +55,10 @@ pub(crate) struct Checks {
     pub(crate) members: BTreeMap<String, MemberCheck>,
     /// `None` if the check was skipped or no member responded.
     pub(crate) partitions_without_leader: Option<usize>,
+    /// Description of the partitions that wait for hung disks. Checked together with the leaders.
+    #[serde(skip)]
+    pub(crate) blocked_writes: Option<String>,
+    pub(crate) faults: Vec<Fault>,
     pub(crate) rejected_accesses: Vec<Rejected>,
     #[serde(serialize_with = "serialize_findings")]
     pub(crate) integrity: Findings,
@@ -85,6 +91,7 @@ struct AdminStatus {
     id: String,
     cluster: Option<String>,
     integrity: Option<Integrity>,
+    faults: Vec<Fault>,
     ready: bool,
     not_ready: Vec<String>,
     disk_bytes_free: Option<u64>,
@@ -110,16 +117,29 @@ impl Checks {
             Overview::of(server, cluster)
         );
         let (operator, mut unchecked) = operator;
-        let (members, findings, missing) = members;
+        let (members, findings, faults, missing) = members;
         let integrity = findings.recent(now.as_second());
         let rejected_accesses = accesses.rejected();
         unchecked.extend(missing.into_iter().chain(accesses.unsearched));
-        let mut checks =
-            Self { operator, members, rejected_accesses, integrity, backups, unchecked, now, ..Self::default() };
+        let mut checks = Self {
+            operator,
+            members,
+            faults,
+            rejected_accesses,
+            integrity,
+            backups,
+            unchecked,
+            now,
+            ..Self::default()
+        };
         checks.status_is_old = cluster.status.is_some()
             && (matches!(checks.operator, Operator::Stopped { .. }) || cluster.is_unchecked_at(now));
         if checks.status_is_old || checks.contradicts(cluster) {
-            checks.partitions_without_leader = partitions_without_leader(&store, &checks.members).await;
+            let ring = ring(&store, &checks.members).await;
+            let down = checks.integrity.0.iter().filter(|report| matches!(report.presence, Presence::Silent(_)));
+            let down = Vec::from_iter(down.filter_map(|report| report.id));
+            checks.partitions_without_leader = ring.as_ref().map(Ring::leaderless);
+            checks.blocked_writes = ring.and_then(|ring| faults::blocked_writes(&ring, &checks.faults, &down));
         }
         checks
     }
@@ -136,12 +156,12 @@ impl Checks {
     }
 }
 
-/// Checks the pod and the status endpoint of every member. Also returns their damage, and the checks that could not run.
+/// Checks the pod and the status endpoint of every member. Also returns their damage, their faults, and the checks that could not run.
 async fn members(
     server: &Server,
     cluster: &Cluster,
     store: &Members<'_>,
-) -> (BTreeMap<String, MemberCheck>, Findings, Vec<String>) {
+) -> (BTreeMap<String, MemberCheck>, Findings, Vec<Fault>, Vec<String>) {
     let (pods, mut unchecked) = match pods(server, cluster).await {
         Ok(pods) => (Some(pods), Vec::new()),
         Err(error) => (None, vec![format!("pods of the members: {error}")]),
@@ -166,7 +186,8 @@ async fn members(
     });
     let no_pod = Err("it has no pod".to_owned());
     let reports = current(cluster).map(|member| report(member, results.get(&member.name).unwrap_or(&no_pod)));
-    (checks.collect(), Findings(reports.collect()), unchecked)
+    let faults = Fault::merge(results.values().flatten().flat_map(|status| status.faults.clone()));
+    (checks.collect(), Findings(reports.collect()), faults, unchecked)
 }
 
 /// Requests the damage of every member.
@@ -274,11 +295,11 @@ fn unready_reason(pod: &Pod) -> Option<String> {
     Some(format!("its pod is not ready ({})", waiting.unwrap_or(phase)))
 }
 
-/// Fetches the number of leaderless partitions from a ready member.
-async fn partitions_without_leader(store: &Members<'_>, members: &BTreeMap<String, MemberCheck>) -> Option<usize> {
+/// Fetches the ring from a ready member.
+async fn ring(store: &Members<'_>, members: &BTreeMap<String, MemberCheck>) -> Option<Ring> {
     let (name, _) = members.iter().find(|(_, member)| member.ready)?;
     let response = store.send(Request::get(name, CLIENT_PORT, Route::Ring.path()), SHORT_TIMEOUT).await.ok()?;
-    response.json::<Ring>().ok().map(|ring| ring.leaderless())
+    response.json().ok()
 }
 
 #[cfg(test)]

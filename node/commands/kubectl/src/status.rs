@@ -9,7 +9,7 @@ use annulus_command::exit::Failure;
 use annulus_command::live::Live;
 use annulus_command::output::{self, Format};
 use annulus_command::stdout;
-use annulus_command::{eprintln, troubleshooting};
+use annulus_command::{eprintln, faults, troubleshooting};
 use annulus_crds::StorageClusterStatus;
 use annulus_crds::storage_cluster::{MemberStatus, PlanStatus};
 use indicatif::BinaryBytes;
@@ -103,12 +103,17 @@ fn content(view: &View) -> Value {
     content
 }
 
-/// Removes `lastChecked` and rounds disk usage to a percentage, because both change constantly.
+/// Removes `lastChecked` and the times of faults, and rounds disk usage to a percentage, because they change constantly.
 fn ignore_steady_changes(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(ignore_steady_changes),
         Value::Object(fields) => {
             fields.remove("lastChecked");
+            if fields.contains_key("cause") {
+                let has_ended = fields.remove("probation_ms").is_some();
+                fields.retain(|name, _| name != "took_ms" && name != "message");
+                fields.insert("ended".to_owned(), has_ended.into());
+            }
             if let Some(used) = fields.get("usedBytes").and_then(Value::as_u64) {
                 let total_bytes = fields.get("totalBytes").and_then(Value::as_u64).unwrap_or_default();
                 let disk = Disk { total_bytes, used_bytes: used };
@@ -140,6 +145,9 @@ fn write(view: &View, format: Format) -> Result<(), Failure> {
 fn availability(View { cluster, checks }: &View) -> Result<(), Failure> {
     let unavailable =
         |reason: &str| Err(Failure::Unavailable(format!("the store is not available: {reason}")).see("Available"));
+    if let Some(problem) = &checks.blocked_writes {
+        return Err(Failure::Unavailable(problem.clone()).see(troubleshooting::FAULTS));
+    }
     if checks.status_is_old || checks.contradicts(cluster) {
         match (checks.ready(), checks.partitions_without_leader) {
             (Some(0), _) => return unavailable("no member is ready"),
@@ -192,6 +200,7 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
         lines.push(format!("draining or drained: {}", cluster.drain.iter().cloned().collect::<Vec<_>>().join(", ")));
     }
     let mut notes = notes(cluster, status);
+    notes.extend(faults::lines(&checks.faults));
     notes.extend(integrity::notes(cluster, &checks.integrity));
     notes.extend(status.security.iter().flat_map(|status| security::warnings(status, &checks.rejected_accesses)));
     if !notes.is_empty() {
@@ -556,6 +565,18 @@ mod tests {
         };
         assert_eq!(disk(621), disk(625));
         assert_ne!(disk(621), disk(631));
+    }
+
+    #[test]
+    fn the_end_of_a_fault_is_a_change_but_its_time_is_not() {
+        let content = |field: &str, ms: u64| {
+            let mut content = json!([{"cause": "slow_disk", field: ms, "message": format!("{ms} ms")}]);
+            ignore_steady_changes(&mut content);
+            content
+        };
+        assert_eq!(content("took_ms", 400), content("took_ms", 410));
+        assert_eq!(content("probation_ms", 400), content("probation_ms", 300));
+        assert_ne!(content("took_ms", 400), content("probation_ms", 400));
     }
 
     #[test]

@@ -26,6 +26,7 @@ files![
     "draft.js",
     "editor.js",
     "escapes.js",
+    "faults.js",
     "format.js",
     "health.js",
     "http.js",

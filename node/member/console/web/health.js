@@ -2,6 +2,7 @@
 
 import { field } from './bytes.js';
 import { toEscaped } from './escapes.js';
+import { describeFault, isHungDisk } from './faults.js';
 import { count, duration, percent, plural, some } from './format.js';
 import { fullness } from './parts.js';
 import { link } from './route.js';
@@ -28,6 +29,7 @@ export function judge(ring, byId, usage, samples) {
   const members = [...byId.values()];
   const findings = [
     ...leaders(ring, members),
+    ...faults(ring, byId),
     ...presence(ring, byId),
     ...damage(members),
     ...disks(members),
@@ -68,6 +70,23 @@ function* leaders(ring, members) {
   } else if (without.length > 0) {
     const text = `This member does not know the leader of ${plural(without.length, 'partition')}.`;
     yield { level: 'warn', text, remedy: 'An election takes a few seconds. If this lasts longer, run `annulus status`.' };
+  }
+}
+
+/** @param {Ring} ring @param {Map<string, MemberState>} byId @returns {Generator<Finding>} */
+function* faults(ring, byId) {
+  const hung = new Set(ring.faults?.filter(isHungDisk).map((fault) => fault.member));
+  const blocked = ring.assignments.filter(({ replicas }) => {
+    const working = replicas.filter((id) => !hung.has(id) && byId.get(id)?.error === undefined);
+    return replicas.some((id) => hung.has(id)) && 2 * working.length <= replicas.length;
+  });
+  if (blocked.length > 0) {
+    const partitions = plural(blocked.length, 'partition has', 'partitions have');
+    yield { level: 'bad', text: `${partitions} no majority with working disks, so the keys there can't be written.` };
+  }
+  for (const fault of ring.faults ?? []) {
+    const { level, label, remedy } = describeFault(fault);
+    yield { level, text: `${label}: ${fault.message.replace(/\.$/, '')}.`, remedy };
   }
 }
 

@@ -88,7 +88,7 @@ function nameCell({ id, name, colour, client_address }, picture) {
 /** @param {MemberState} member */
 function stateCell(member) {
   const { level, text } = conditionOf(member);
-  const reason = member.error ?? member.report?.not_ready?.[0];
+  const reason = member.error ?? member.report?.not_ready?.[0] ?? member.fault?.message;
   return [badge(level, text), reason && h('small.wide.reason', { title: reason }, reason)];
 }
 

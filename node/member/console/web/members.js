@@ -1,6 +1,8 @@
 // Joins the ring and the reports into one record for each member.
 
-/** @import { Member, Overview, Report, Ring } from '../api.js' */
+import { describeFault, worstFault } from './faults.js';
+
+/** @import { Fault, Member, Overview, Report, Ring } from '../api.js' */
 
 /**
  * @typedef {object} Details
@@ -10,6 +12,7 @@
  * @property {Report} [report]
  * @property {string} [error] The reason why the member did not respond.
  * @property {number} [diskShare]
+ * @property {Fault} [fault]
  */
 /** @typedef {Member & Details} MemberState */
 
@@ -28,7 +31,8 @@ export function joinMembers(ring, overview) {
     const { report, error } = reports.get(member.id) ?? {};
     const colour = `colour-${(ring.members.length <= COLOURS ? members.size : zones.indexOf(member.zone)) % COLOURS}`;
     const diskShare = report?.disk_bytes_total ? 1 - (report.disk_bytes_free ?? 0) / report.disk_bytes_total : undefined;
-    members.set(member.id, { ...member, leads: 0, replicas: 0, colour, report, error, diskShare });
+    const fault = worstFault(ring.faults ?? [], member.id);
+    members.set(member.id, { ...member, leads: 0, replicas: 0, colour, report, error, diskShare, fault });
   }
   for (const { replicas, leader } of ring.assignments) {
     for (const member of replicas.map((id) => members.get(id))) {
@@ -45,10 +49,13 @@ export function zonesOf(members) {
 }
 
 /** @param {MemberState} member @returns {{level: 'good' | 'info' | 'warn' | 'bad' | 'plain', text: string}} */
-export function conditionOf({ error, report, state }) {
+export function conditionOf({ error, report, state, fault }) {
+  const described = fault && describeFault(fault);
+  if (described?.level === 'bad') return { level: 'bad', text: described.label };
   if (error !== undefined) return { level: 'bad', text: 'No response' };
   if (report?.integrity?.damaged) return { level: 'bad', text: 'Damaged' };
   if (report && !report.ready) return { level: 'warn', text: 'Not ready' };
+  if (described) return { level: described.level, text: described.label };
   if (state !== 'active') return { level: 'info', text: state[0].toUpperCase() + state.slice(1) };
   return report ? { level: 'good', text: 'Ready' } : { level: 'plain', text: 'Active' };
 }

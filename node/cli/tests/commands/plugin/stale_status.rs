@@ -85,6 +85,20 @@ async fn a_store_without_ready_members_is_unavailable_despite_its_status() {
 }
 
 #[tokio::test]
+async fn a_fault_that_the_operator_has_not_noticed_is_shown_once() {
+    let fault = json!({"member": "0000000000000002", "name": "demo-b", "cause": "slow_disk", "message": "demo-b syncs in 0.4 s"});
+    let status = json!({"ready": true, "faults": [fault]});
+    let fake = Fake::intercepting(&with_stores(&["demo"]), move |request| {
+        request.path.ends_with("/admin/v1/status").then(|| (200, status.clone()))
+    })
+    .await;
+    let (code, shown, _) = fake.run(&["status"]).await;
+    assert_eq!((code, shown.matches("\nslow_disk: demo-b syncs in 0.4 s\n").count()), (0, 1), "{shown}");
+    let (_, json, _) = fake.run(&["status", "-o", "json"]).await;
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["checks"]["faults"], json!([fault]));
+}
+
+#[tokio::test]
 async fn a_check_that_is_forbidden_is_one_line() {
     let fake = Fake::intercepting(&with_stores(&["demo"]), |request| {
         (!request.path.starts_with("/apis/annulus.dev/")).then(|| rejection(403, "user u cannot list it"))
