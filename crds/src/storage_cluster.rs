@@ -459,8 +459,8 @@ pub enum WhenDeleted {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Replacement {
-    /// Number of seconds that a member must be unreachable before the operator replaces it. Default: 600. Range: 10 to
-    /// 604800.
+    /// Number of seconds that a member must be unreachable, or its disk hung, before the operator replaces it. Default:
+    /// 600. Range: 10 to 604800.
     #[schemars(range(min = 10, max = 604_800))]
     pub after_seconds: i32,
     /// Maximum number of members that are replaced at the same time. 0 disables replacement. Default: 1. Range: 0 to
@@ -501,7 +501,7 @@ pub struct StorageClusterStatus {
     /// - Mending: missing Kubernetes objects are being recreated.
     /// - Restarting: a member is restarting, and needs no help.
     /// - NodeDown: the node of a member is down.
-    /// - Degraded: a member is not ready for another reason. See the condition Degraded.
+    /// - Degraded: a member is not ready for another reason, or a link is down. See the condition Degraded.
     /// - Waiting: the next step is blocked. See plan.gate.
     /// - Failing: a step failed. See plan.message.
     /// - Invalid: a part of the spec is ignored. See the condition Progressing.
@@ -564,7 +564,7 @@ pub struct StorageClusterStatus {
     ///
     /// - Available: the store serves all keys through its Service.
     /// - Progressing: the operator is applying a change.
-    /// - Degraded: a member is missing or not ready.
+    /// - Degraded: a member is missing, not ready or slow, or a link between members is down.
     /// - RingBalanced: no replicas remain to be moved between members.
     /// - ZonesBalanced: the members are spread evenly over the zones.
     /// - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails
@@ -637,12 +637,30 @@ pub struct MemberStatus {
     /// which its node has failed to start it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unheard_since: Option<String>,
-    /// Time at which the operator replaces the member, unless it has contact again.
+    /// Time at which the operator replaces the member, unless it recovers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_at: Option<String>,
     /// Disk usage of the member's volume, as of lastChecked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,
+    /// Current faults of the running member and of its links. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<FaultStatus>,
+}
+
+/// A fault that the members report.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FaultStatus {
+    /// HungDisk, SlowDisk, SlowReads, StarvedCpu, Pauses or LinkDown. OtherFault is a cause that only newer members know.
+    pub reason: String,
+    /// Name of the member at the other end of a link that is down.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub other_member: String,
+    /// Time at which the operator first saw the fault.
+    pub since: String,
+    /// Description of the fault, with the measurements of that time.
+    pub message: String,
 }
 
 /// Disk usage of a member's volume.
@@ -684,6 +702,8 @@ pub struct PlanStatus {
     /// - `DeletionProtected`: spec.deletionProtection blocks the deletion.
     /// - `VolumeNotBound`: a PersistentVolumeClaim has no volume.
     /// - `NodeDown`: a member's node is down.
+    /// - `HungDisk`: a member's disk does not finish its writes.
+    /// - `LinkDown`: two running members don't reach each other.
     /// - `HeldByOthers`: a finalizer blocks the deletion of a pod.
     /// - `ForeignVolume`: a volume belongs to another store.
     /// - `SeveralStores`: the retained volumes belong to more than one store.

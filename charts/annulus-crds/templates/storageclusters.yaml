@@ -685,7 +685,7 @@ spec:
                 properties:
                   afterSeconds:
                     default: 600
-                    description: 'Number of seconds that a member must be unreachable before the operator replaces it. Default: 600. Range: 10 to 604800.'
+                    description: 'Number of seconds that a member must be unreachable, or its disk hung, before the operator replaces it. Default: 600. Range: 10 to 604800.'
                     format: int32
                     maximum: 604800.0
                     minimum: 10.0
@@ -716,7 +716,7 @@ spec:
                 - message: 'replicationFactor must be odd (1, 3, 5 or 7): an even number uses an extra replica without tolerating an extra failure'
                   rule: self % 2 == 1
               resources:
-                description: 'CPU and memory requests and limits of each member, as in a container. To limit memory, set limits.memory. The default of settings.cacheBytes follows that limit. Without limits, a member can use all resources of its node. A change restarts the members one at a time. Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.'
+                description: 'CPU and memory requests and limits of each member, as in a container. To limit memory, set limits.memory. The default of settings.cacheBytes follows that limit. Without limits, a member can use all resources of its node. Members of a new store request 100m of CPU and 128Mi of memory, unless this field or a LimitRange sets that resource. A change restarts the members one at a time. Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.'
                 nullable: true
                 properties:
                   claims:
@@ -1520,7 +1520,7 @@ spec:
 
                   - Available: the store serves all keys through its Service.
                   - Progressing: the operator is applying a change.
-                  - Degraded: a member is missing or not ready.
+                  - Degraded: a member is missing, not ready or slow, or a link between members is down.
                   - RingBalanced: no replicas remain to be moved between members.
                   - ZonesBalanced: the members are spread evenly over the zones.
                   - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the condition is False (SingleReplica).
@@ -1731,6 +1731,28 @@ spec:
                           format: int64
                           type: integer
                       type: object
+                    faults:
+                      description: Current faults of the running member and of its links. Absent if there are none.
+                      items:
+                        description: A fault that the members report.
+                        properties:
+                          message:
+                            default: ''
+                            description: Description of the fault, with the measurements of that time.
+                            type: string
+                          otherMember:
+                            description: Name of the member at the other end of a link that is down.
+                            type: string
+                          reason:
+                            default: ''
+                            description: HungDisk, SlowDisk, SlowReads, StarvedCpu, Pauses or LinkDown. OtherFault is a cause that only newer members know.
+                            type: string
+                          since:
+                            default: ''
+                            description: Time at which the operator first saw the fault.
+                            type: string
+                        type: object
+                      type: array
                     id:
                       default: ''
                       description: Id of the member in the store. Empty until the member has joined.
@@ -1756,7 +1778,7 @@ spec:
                       description: Whether the member is up to date and serves requests.
                       type: boolean
                     replaceAt:
-                      description: Time at which the operator replaces the member, unless it has contact again.
+                      description: Time at which the operator replaces the member, unless it recovers.
                       nullable: true
                       type: string
                     replicas:
@@ -1812,7 +1834,7 @@ spec:
                   - Mending: missing Kubernetes objects are being recreated.
                   - Restarting: a member is restarting, and needs no help.
                   - NodeDown: the node of a member is down.
-                  - Degraded: a member is not ready for another reason. See the condition Degraded.
+                  - Degraded: a member is not ready for another reason, or a link is down. See the condition Degraded.
                   - Waiting: the next step is blocked. See plan.gate.
                   - Failing: a step failed. See plan.message.
                   - Invalid: a part of the spec is ignored. See the condition Progressing.
@@ -1852,6 +1874,8 @@ spec:
                       - 'DeletionProtected': spec.deletionProtection blocks the deletion.
                       - 'VolumeNotBound': a PersistentVolumeClaim has no volume.
                       - 'NodeDown': a member's node is down.
+                      - 'HungDisk': a member's disk does not finish its writes.
+                      - 'LinkDown': two running members don't reach each other.
                       - 'HeldByOthers': a finalizer blocks the deletion of a pod.
                       - 'ForeignVolume': a volume belongs to another store.
                       - 'SeveralStores': the retained volumes belong to more than one store.

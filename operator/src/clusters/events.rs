@@ -1,5 +1,7 @@
 //! Publishes Kubernetes events on the StorageCluster and on retained volumes.
 
+use std::collections::BTreeSet;
+
 use annulus_crds::integrity::{DamageStatus, IntegrityStatus};
 use annulus_crds::{StorageCluster, StorageClusterStatus, auto_grow};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -7,12 +9,12 @@ use kube::Resource;
 use kube::runtime::events::{EventType, Recorder};
 
 use super::model::Observed;
-use super::plan::{Action, Passes, Plan};
+use super::plan::{Action, Gate, Passes, Plan};
 use super::status::{describe_damage, describe_disputes, describe_last_check};
 use super::validate::Problem;
 use crate::kubernetes::events::publish;
 
-/// Publishes the status changes that need attention. Reduced redundancy is expected during a restart and is not
+/// Publishes and logs the status changes that need attention. Reduced redundancy is expected during a restart and is not
 /// reported.
 pub(super) async fn publish_changes(
     recorder: &Recorder,
@@ -25,6 +27,11 @@ pub(super) async fn publish_changes(
 ) {
     let regarding = resource.object_ref(&());
     for (kind, reason, note) in changes(before, now, planned, problems, is_restart) {
+        let (namespace, cluster) = (regarding.namespace.as_deref(), regarding.name.as_deref());
+        match kind {
+            EventType::Warning => tracing::warn!(namespace, cluster, reason, "{note}"),
+            EventType::Normal => tracing::info!(namespace, cluster, reason, "{note}"),
+        }
         publish(recorder, &regarding, kind, &reason, &note).await;
     }
 }
@@ -68,12 +75,16 @@ fn changes(
         notices.push((event, is.reason, is.message));
     }
     for member in now.members.iter().filter(|member| !member.message.is_empty()) {
-        if !before.members.iter().any(|known| known.message == member.message) {
+        let is_fault = member.faults.iter().any(|fault| fault.message == member.message);
+        if !is_fault && !before.members.iter().any(|known| known.message == member.message) {
             notices.push(warning("MemberInTrouble", &member.message));
         }
     }
     let subject = |status: &StorageClusterStatus| status.plan.clone().map(|plan| (plan.gate, plan.member));
-    let is_new = subject(now) != subject(before);
+    notices.extend(fault_changes(before, now));
+    // A fault has its own event, with the name of its gate.
+    let is_fault = planned.wait.as_ref().is_some_and(|wait| matches!(wait.gate, Gate::HungDisk | Gate::LinkDown));
+    let is_new = subject(now) != subject(before) && !is_fault;
     if let Some(wait) = planned.wait.as_ref().filter(|wait| is_new && wait.gate.passes() == Passes::WithHelp) {
         notices.push(warning(wait.gate.name(), &wait.message));
     }
@@ -81,6 +92,18 @@ fn changes(
         notices.extend(damage_changes(&before.integrity.clone().unwrap_or_default(), integrity));
     }
     notices
+}
+
+/// Reports the start and the end of each fault once, also if both ends of a link list it.
+fn fault_changes(before: &StorageClusterStatus, now: &StorageClusterStatus) -> Vec<Notice> {
+    let [before, now] = [before, now].map(|status| {
+        let faults = status.members.iter().flat_map(|member| &member.faults);
+        BTreeSet::from_iter(faults.map(|fault| (fault.reason.as_str(), fault.message.as_str())))
+    });
+    let started =
+        now.difference(&before).map(|&(reason, note)| (EventType::Warning, reason.to_owned(), note.to_owned()));
+    let ended = before.difference(&now).map(|(_, note)| format!("the members no longer report this fault: {note}"));
+    started.chain(ended.map(|note| (EventType::Normal, "FaultEnded".to_owned(), note))).collect()
 }
 
 /// Reports each damage, repair, dispute and quarantine once. Damage that was repaired between two rounds gets both of its events.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_client::node::Status;
 use annulus_client::{ClusterId, MemberId};
+use annulus_crds::storage_cluster::FaultStatus;
 use annulus_crds::{StorageClusterSpec, StorageClusterStatus};
 use k8s_openapi::jiff::Timestamp;
 
@@ -110,6 +111,7 @@ pub struct Known {
     pub has_left: bool,
     /// Partitions whose replicas on this member were damaged. `None` is the map.
     pub damaged: BTreeSet<Option<u32>>,
+    pub faults: Vec<FaultStatus>,
 }
 
 /// A member's Kubernetes objects and the status that it reports.
@@ -120,6 +122,12 @@ pub struct Member {
     pub pod: Option<Pod>,
     /// Response to the status request, if the member responded.
     pub answer: Option<Status>,
+    /// Current faults of the member and its links. A hung disk is first.
+    pub faults: Vec<FaultStatus>,
+    /// Age of the unfinished sync, if its disk hangs.
+    pub hung_ms: Option<u64>,
+    /// Whether another member reports a fault of this one. That proves that it runs, and has contact with the store.
+    pub is_reported_by_peers: bool,
 }
 
 /// A member's PersistentVolumeClaim.
@@ -182,6 +190,8 @@ pub struct Pod {
     pub is_deleting: bool,
     /// Whether the deletion grace period is zero, so that only a finalizer can still keep the pod.
     pub is_let_go: bool,
+    /// Whether the pod still exists long after its grace period. A process that waits for a hung disk can't be killed.
+    pub is_overdue: bool,
     pub trouble: Option<Trouble>,
     /// Description of the current startup stage. `None` once the container has started.
     pub starting: Option<String>,
@@ -269,6 +279,7 @@ impl Cluster {
                 id: member.id.parse().ok(),
                 unheard_since_s: since.map(Timestamp::as_second),
                 has_left: member.state == "Left",
+                faults: member.faults.clone(),
                 damaged: damage.map(|damage| damage.partition.and_then(|it| u32::try_from(it).ok())).collect(),
             };
             (member.name.clone(), known)
@@ -329,14 +340,26 @@ pub fn grown_bytes(members: &BTreeMap<String, Member>) -> Option<u64> {
 }
 
 impl Member {
+    /// Returns the fault of the disk if it hangs.
+    pub fn hung_disk(&self) -> Option<&FaultStatus> {
+        self.hung_ms.and(self.faults.first())
+    }
+
+    /// Returns the links of this member that are down.
+    pub fn links_down(&self) -> impl Iterator<Item = &FaultStatus> {
+        self.faults.iter().filter(|fault| !fault.other_member.is_empty())
+    }
+
     /// Returns the id that the member reports.
     pub fn id(&self) -> Option<MemberId> {
         self.answer.as_ref().map(|answer| answer.id)
     }
 
-    /// Returns whether the pod is ready, is not terminating, and is on a node that is up.
+    /// Returns whether the pod is ready, is not terminating, is on a node that is up, and has no hung disk.
     pub fn is_ready(&self) -> bool {
-        self.has_pod() && self.pod.as_ref().is_some_and(|pod| pod.is_ready && !pod.node_is_down)
+        self.has_pod()
+            && self.hung_ms.is_none()
+            && self.pod.as_ref().is_some_and(|pod| pod.is_ready && !pod.node_is_down)
     }
 
     /// Returns whether the member is ready, and all its replicas have a leader and have caught up. A pod stays ready during

@@ -138,10 +138,14 @@ async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, 
     let failure = done.as_ref().err().map(explain);
     let is_new =
         |text: &&String| resource.status.as_ref().and_then(|it| it.plan.as_ref()).is_none_or(|it| it.message != **text);
-    if done.as_ref().is_err_and(apply::Error::is_refusal)
-        && let Some(text) = failure.as_ref().filter(is_new)
-    {
-        publish(&context.recorder, &resource.object_ref(&()), EventType::Warning, "Refused", text).await;
+    if let Some(text) = failure.as_ref().filter(is_new) {
+        let regarding = resource.object_ref(&());
+        if done.as_ref().is_err_and(apply::Error::is_refusal) {
+            publish(&context.recorder, &regarding, EventType::Warning, "Refused", text).await;
+        } else if let Some(step) = &planned.step {
+            let note = format!("{text}. The operator retries this step: {}", describe(step));
+            publish(&context.recorder, &regarding, EventType::Warning, "StepFailed", &note).await;
+        }
     }
     let round = publish_status(context, &resource, &observed, &planned, &problems, failure.as_deref(), true).await;
     done?;

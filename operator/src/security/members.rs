@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_access::MemberSecurity;
+use annulus_client::Fault;
 use annulus_crds::annotations;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
@@ -56,7 +57,7 @@ impl Members {
         has_new
     }
 
-    /// Requests the status of all members. Returns those of `store` that have responded, the ready ones first.
+    /// Requests the status of all members. Returns those of `store` that have responded, the healthiest first.
     pub(super) async fn probe(&mut self, stores: &dyn Stores, store: Option<&str>) -> Vec<NodeAddress> {
         let requests = self.0.values_mut().filter_map(|member| {
             let ip = member.ip()?;
@@ -69,12 +70,13 @@ impl Members {
             let Some(status) = response.ok().filter(|status| status.name == member.pod.name_any()) else { continue };
             let report = Report { store: status.cluster.map(|id| id.to_string()), security: status.security() };
             if store.is_some() && report.store.as_deref() == store && report.security.is_some() {
-                responding.push((!member.is_ready(), at));
+                let faults = Vec::from_iter(status.faults().into_iter().filter(|fault| fault.affects(status.id)));
+                responding.push(((faults.iter().any(Fault::is_hung_disk), !member.is_ready(), !faults.is_empty()), at));
                 deadline = Instant::now() + STRAGGLER_LIMIT;
             }
             member.report = Some(report);
         }
-        responding.sort_by_key(|(is_unready, _)| *is_unready);
+        responding.sort_by_key(|(rank, _)| *rank);
         responding.into_iter().map(|(_, at)| at).collect()
     }
 

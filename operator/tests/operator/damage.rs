@@ -32,24 +32,24 @@ fn damage(partitions: &[u32], found_s: i64, repaired: bool) -> Value {
     json!({"damaged": if repaired { 0 } else { partitions.len() }, "damage": Vec::from_iter(partitions.iter().map(entry))})
 }
 
-async fn rounds(scene: &mut Scene, count: usize) {
+pub async fn rounds(scene: &mut Scene, count: usize) {
     for _ in 0..count {
         scene.round().await.unwrap().unwrap();
     }
 }
 
 /// Returns the status and the reason of a condition, and its message.
-fn condition(scene: &Scene, kind: &str) -> (String, String) {
+pub fn condition(scene: &Scene, kind: &str) -> (String, String) {
     let condition = scene.status().conditions.into_iter().find(|it| it.type_ == kind).unwrap();
     (format!("{} {}", condition.status, condition.reason), condition.message)
 }
 
-fn notes(scene: &Scene, reason: &str) -> Vec<String> {
+pub fn notes(scene: &Scene, reason: &str) -> Vec<String> {
     let events = scene.cluster.list::<Event>(Some(NAMESPACE)).into_iter();
     events.filter(|event| event.reason.as_deref() == Some(reason)).filter_map(|event| event.note).collect()
 }
 
-fn gate(scene: &Scene) -> String {
+pub fn gate(scene: &Scene) -> String {
     scene.status().plan.unwrap_or_default().gate
 }
 

@@ -5,6 +5,7 @@
 //!  reconciler ─▶ scene ──▶ nodes ─▶ store   whole rounds against a simulated API server, with a crash after every write
 //!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
 //!  damage ─────▶ scene                  the same, while members report damaged replicas
+//!  faults ─────▶ scene                  the same, while disks hang, members are slow and links are down
 //!  growth ─────▶ scene                  the same, while the disks of members fill
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
@@ -25,6 +26,7 @@ mod backup_jobs;
 mod backups;
 mod certificates;
 mod damage;
+mod faults;
 mod growth;
 mod injecting;
 mod keyspaces;

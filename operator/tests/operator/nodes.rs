@@ -50,6 +50,12 @@ struct Inner {
     request_count: u64,
     /// Number of member lists that will arrive after a change of the map.
     late_lists: u32,
+    /// The faults that all members report, each with the time of its start.
+    faults: Vec<(Value, i64)>,
+    /// Whether member lists get no response.
+    loses_lists: bool,
+    /// The addresses for the last member list.
+    list_addresses: Vec<NodeAddress>,
 }
 
 impl Nodes {
@@ -103,6 +109,36 @@ impl Nodes {
         self.lock().unsettled = member.map(str::to_owned);
     }
 
+    /// Makes all members report a fault. Its `took_ms` is its age.
+    pub fn add_fault(&self, fault: Value) {
+        let now_s = self.cluster.now_seconds();
+        self.lock().faults.push((fault, now_s));
+    }
+
+    pub fn end_faults(&self) {
+        self.lock().faults.clear();
+        self.with_store(|store| (store.hung, store.unheard) = Default::default());
+    }
+
+    fn faults(&self) -> Vec<Value> {
+        let now_s = self.cluster.now_seconds();
+        let aged = |(mut fault, since_s): (Value, i64)| {
+            let age_s = now_s - since_s;
+            fault["took_ms"] = json!(age_s * 1000);
+            fault["message"] = json!(format!("{} for {age_s} s", fault["message"].as_str().unwrap()));
+            fault
+        };
+        self.lock().faults.iter().cloned().map(aged).collect()
+    }
+
+    pub fn lose_lists(&self, loses: bool) {
+        self.lock().loses_lists = loses;
+    }
+
+    pub fn list_addresses(&self) -> Vec<NodeAddress> {
+        self.lock().list_addresses.clone()
+    }
+
     /// Reads or changes the store. Returns `None` before its bootstrap.
     pub fn with_store<T>(&self, action: impl FnOnce(&mut Store) -> T) -> Option<T> {
         self.lock().store.as_mut().map(action)
@@ -123,7 +159,12 @@ impl Nodes {
     /// Whether a pod is in the ring.
     pub fn is_ready(&self, pod: &str) -> bool {
         let Some((id, is_member)) = self.process(pod) else { return false };
-        is_member && self.lock().store.as_ref().is_some_and(|store| store.map.member(id).is_some())
+        is_member
+            && self
+                .lock()
+                .store
+                .as_ref()
+                .is_some_and(|store| store.map.member(id).is_some() && !store.hung.contains(&id))
     }
 
     /// Advances the store by one second.
@@ -248,12 +289,13 @@ impl Stores for Nodes {
             let cluster = self.lock().store.as_ref().map(|store| store.map.cluster.to_string()).filter(|_| is_member);
             let not_ready =
                 Vec::from_iter((self.lock().unsettled.as_ref() == Some(&name)).then_some("1 replica is behind"));
+            let faults = self.faults();
             let Usage { disks, data_bytes } = &self.lock().usage;
             let (total, free) = disks.get(&name).or(disks.get("")).copied().unzip();
             let status = json!({
                 "id": id.to_string(), "name": name, "cluster": cluster, "version": "1", "security": security,
                 "disk_bytes_total": total, "disk_bytes_free": free, "data_bytes": data_bytes, "integrity": integrity,
-                "not_ready": not_ready,
+                "not_ready": not_ready, "faults": faults,
             });
             Ok(serde_json::from_value(status).unwrap())
         })
@@ -284,10 +326,14 @@ impl Stores for Nodes {
 
     fn set_members(
         &self,
-        _: Vec<NodeAddress>,
+        at: Vec<NodeAddress>,
         fence: u64,
         members: Members,
     ) -> BoxFuture<'_, Result<Changed, stores::Error>> {
+        self.lock().list_addresses = at;
+        if self.lock().loses_lists {
+            return Box::pin(async { Err(stores::Error::Unreachable("no response".to_owned())) });
+        }
         let late_lists = self.lock().late_lists;
         if late_lists > 0 {
             self.delay_lists(late_lists - 1);

@@ -28,6 +28,10 @@ const TICK: Duration = Duration::from_millis(100);
 pub struct Store {
     pub map: Map,
     pub groups: Groups,
+    /// Members that run, but whose reports don't reach the map leader.
+    pub unheard: BTreeSet<MemberId>,
+    /// Members that send reports, but take no part in any group.
+    pub hung: BTreeSet<MemberId>,
     reports: Reports,
     now: Instant,
 }
@@ -46,7 +50,7 @@ impl Store {
         map.level = SUPPORTED;
         let now = Instant(1_000_000_000);
         let groups = Groups::of(&map);
-        Ok(Self { map, groups, reports: Reports::new(now, TICK), now })
+        Ok(Self { map, groups, unheard: BTreeSet::new(), hung: BTreeSet::new(), reports: Reports::new(now, TICK), now })
     }
 
     /// Replaces the member list.
@@ -91,6 +95,7 @@ impl Store {
     /// Advances one second: running members follow the map and report, then the planner runs.
     pub fn round(&mut self, up: &BTreeSet<MemberId>) {
         self.now = self.now + Duration::from_secs(1);
+        let (heard, up) = (up - &self.unheard, &(up - &self.hung));
         for group in self.map.groups().collect::<Vec<_>>() {
             self.elect(group, up);
             if self.has_quorum(group, up) && self.may_act(group, up) {
@@ -103,7 +108,7 @@ impl Store {
         if !up.contains(map_leader) {
             return;
         }
-        for member in self.map.members.clone().iter().filter(|member| up.contains(&member.id)) {
+        for member in self.map.members.clone().iter().filter(|member| heard.contains(&member.id)) {
             let led =
                 self.map.groups().filter(|group| self.has_quorum(*group, up)).map(|group| self.groups.report(group));
             let groups = led.filter(|(leader, _)| *leader == member.id).map(|(_, report)| report).collect();
@@ -162,6 +167,7 @@ impl Store {
 
     /// Returns the map leader's view, or an error if there is no leader.
     pub fn view(&self, up: &BTreeSet<MemberId>) -> Result<StoreView, Error> {
+        let up = &(up - &self.hung);
         if !self.has_quorum(GroupId::MAP, up) || !up.contains(&self.groups.groups[&GroupId::MAP].leader) {
             return Err(Error::Unreachable("the map group has no leader".to_owned()));
         }

@@ -1,9 +1,9 @@
-//! The choice between TLS and plain HTTP, against a listener on loopback that responds only in plain HTTP.
+//! The choice of a member, and between TLS and plain HTTP, against listeners on loopback that respond only in plain HTTP.
 
 use std::sync::Arc;
 
 use annulus_client::MemberId;
-use annulus_operator::stores::{Credentials, Http, Stores};
+use annulus_operator::stores::{Credentials, Http, NodeAddress, Stores};
 use annulus_tls::issue::{Authority, Validity};
 use annulus_tls::{Connector, Options, Pem};
 use serde_json::{Value, json};
@@ -41,4 +41,24 @@ async fn no_request_is_plain_once_the_store_requires_tls() {
     assert_eq!(connections(credentials(false), json!({"certificate": "00"})).await, (true, vec![false, true]));
     assert_eq!(connections(credentials(true), Value::Null).await, (false, vec![true]));
     assert_eq!(connections(Credentials { connector: None, requires_tls: true }, Value::Null).await, (false, vec![]));
+}
+
+#[tokio::test]
+async fn a_step_that_hangs_at_one_member_goes_to_the_next() {
+    let (hung, healthy) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let at = [&hung, &healthy].map(|listener| listener.local_addr().unwrap().to_string());
+    let at = at.map(|admin| NodeAddress { client: admin.clone(), admin });
+    let serve = async {
+        for _ in 0..8 {
+            let (mut stream, _) = healthy.accept().await.unwrap();
+            annulus_tls::detect(&mut stream).await.unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\n{\"epoch\":2}").await.unwrap();
+        }
+    };
+    let stores = Http::default();
+    tokio::select! {
+        result = stores.drain(at.into(), 1, "demo-a".to_owned(), true) => assert_eq!(result, Ok(())),
+        () = serve => panic!("too many connections"),
+    }
 }

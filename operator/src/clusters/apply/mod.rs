@@ -366,7 +366,7 @@ impl Cluster<'_> {
     }
 
     fn nodes(&self) -> Vec<stores::NodeAddress> {
-        addresses(&self.observed.cluster, &self.observed.members)
+        addresses(&self.observed.cluster, &self.observed.members, self.observed.store_view())
     }
 
     async fn bootstrap(&self, members: &[annulus_client::node::MemberSpec]) -> Result<(), Error> {

@@ -21,6 +21,9 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 /// Number of ordinals, counting down from the highest, that are tried to match an object without an ordinal annotation.
 const ORDINALS_SEARCHED: u64 = 10_000;
 
+/// Time that a kubelet gets to remove a pod after the end of its grace period.
+const OVERDUE_SECONDS: i64 = 60;
+
 /// Returns the cluster name in an object's labels.
 pub(super) fn instance(meta: &ObjectMeta) -> Option<&str> {
     let labels = meta.labels.as_ref()?;
@@ -65,7 +68,7 @@ pub(super) fn members(
         match names.identify(&pod.metadata).filter(|_| is_ours) {
             Some((ordinal, is_marked)) => {
                 let member = members.entry(pod.name_any()).or_default();
-                let pod = Pod { lacks_marks: !is_marked || !is_owned, ..self::pod(cluster, caches, pod) };
+                let pod = Pod { lacks_marks: !is_marked || !is_owned, ..self::pod(cluster, caches, pod, now_s) };
                 (member.ordinal, member.pod) = (ordinal, Some(pod));
             }
             None => {
@@ -192,7 +195,7 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
     }
 }
 
-fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
+fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod, now_s: i64) -> Pod {
     let status = pod.status.clone().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
     let is = |kind: &str| conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True");
@@ -226,6 +229,11 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
         has_ended: phase == "Failed" || phase == "Succeeded",
         is_deleting: pod.metadata.deletion_timestamp.is_some(),
         is_let_go: pod.metadata.deletion_grace_period_seconds == Some(0),
+        is_overdue: pod
+            .metadata
+            .deletion_timestamp
+            .as_ref()
+            .is_some_and(|at| now_s >= at.0.as_second() + OVERDUE_SECONDS),
         trouble: trouble::of_finalizers(pod).or(down).or(unscheduled).or(waiting),
         starting: trouble::starting(pod),
         lacks_marks: false,

@@ -3,6 +3,7 @@
 //! Never changes anything. Data that cannot be read is left out, never guessed. Only a failure to read pods or claims
 //! is an error.
 
+mod faults;
 mod identity;
 mod kubernetes;
 mod network;
@@ -26,6 +27,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::model::{Cluster, Leftovers, Member, Observed, Store, grown_bytes};
+use super::plan::is_reachable;
 use super::validate::{self, Problem};
 use crate::context::Defaults;
 use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
@@ -33,7 +35,7 @@ use crate::custom_resources::security_settings;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::sidecars;
 use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts, Isolation, Network};
-use crate::stores::{NodeAddress, Stores, address};
+use crate::stores::{NodeAddress, StoreView, Stores, address};
 
 /// Timeout of a status request to a member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,6 +88,7 @@ pub async fn observe(
         Store::None
     } else {
         fetch_statuses(stores, &mut members).await;
+        faults::assign(&cluster, &mut members, defaults.now_s());
         store(stores, &cluster, &members).await
     };
     cluster.grown_bytes = grown_bytes(&members);
@@ -303,19 +306,25 @@ async fn fetch_statuses(stores: &dyn Stores, members: &mut BTreeMap<String, Memb
     }
 }
 
-/// Returns the addresses of the store's responding members, ready ones first. Uses pod IPs, which need no DNS.
-pub fn addresses(cluster: &Cluster, members: &BTreeMap<String, Member>) -> Vec<NodeAddress> {
-    let ours =
-        members.values().filter(|member| member.answer.as_ref().is_some_and(|it| it.cluster == Some(cluster.id)));
-    let mut ours: Vec<&Member> = ours.collect();
-    // A ready member knows the leader. A starting one may not.
-    ours.sort_by_key(|member| member.pod.as_ref().is_none_or(|pod| !pod.is_ready));
-    let ips = ours.into_iter().filter_map(|member| member.pod.as_ref()?.ip.clone());
+/// Returns the addresses of the store's responding members, the healthiest first. A request tries them in this order. Uses pod IPs,
+/// which need no DNS.
+pub fn addresses(cluster: &Cluster, members: &BTreeMap<String, Member>, view: Option<&StoreView>) -> Vec<NodeAddress> {
+    let is_ours = |member: &Member| member.answer.as_ref().is_some_and(|it| it.cluster == Some(cluster.id));
+    let mut ours = Vec::from_iter(members.iter().filter(|(_, member)| is_ours(member)));
+    ours.sort_by_cached_key(|(name, member)| {
+        let is_unheard = match view {
+            Some(view) => !view.plan.members.iter().any(|it| Some(it.id) == member.id() && is_reachable(it)),
+            None => cluster.known.get(*name).is_some_and(|known| known.unheard_since_s.is_some() || known.has_left),
+        };
+        // A ready member knows the leader. A starting one may not.
+        (member.hung_ms.is_some(), is_unheard, !member.is_ready(), !member.faults.is_empty(), !member.has_volume())
+    });
+    let ips = ours.into_iter().filter_map(|(_, member)| member.pod.as_ref()?.ip.clone());
     ips.map(|ip| NodeAddress { client: address(&ip, CLIENT_PORT), admin: address(&ip, ADMIN_PORT) }).collect()
 }
 
 async fn store(stores: &dyn Stores, cluster: &Cluster, members: &BTreeMap<String, Member>) -> Store {
-    let addresses = addresses(cluster, members);
+    let addresses = addresses(cluster, members, None);
     if addresses.is_empty() {
         return Store::None;
     }

@@ -120,7 +120,7 @@ pub enum Step {
     DiscardPod {
         member: String,
         uid: String,
-        /// Skip the grace period, because the node is down.
+        /// Skip the grace period, because the node is down or can't stop the pod.
         at_once: bool,
     },
     /// Delete the claim of a non-member.

@@ -1,6 +1,7 @@
 //! Plans for a cluster whose store is not created yet or is unreachable.
 
 use super::changes::{Plan, Step, Wait};
+use super::faults::why_hung;
 use super::gate::Gate;
 use super::objects::{create_members, ensure_objects};
 use super::reasons::{why_new_is_silent, why_silent};
@@ -126,11 +127,10 @@ pub(super) fn discard(name: &str, member: &Member, holds_nothing: bool) -> Optio
     if let Some(volume) = volume {
         return Some(Step::DiscardVolume { member: name.to_owned(), uid: volume.uid.clone() });
     }
+    let at_once = member.pod.as_ref().is_some_and(|pod| pod.node_is_down || pod.is_overdue);
     match (&member.pod, &member.volume) {
-        (Some(pod), _) if pod.is_deleting && (!pod.node_is_down || pod.is_let_go) => None,
-        (Some(pod), _) => {
-            Some(Step::DiscardPod { member: name.to_owned(), uid: pod.uid.clone(), at_once: pod.node_is_down })
-        }
+        (Some(pod), _) if pod.is_deleting && (!at_once || pod.is_let_go) => None,
+        (Some(pod), _) => Some(Step::DiscardPod { member: name.to_owned(), uid: pod.uid.clone(), at_once }),
         (None, Some(volume)) if !volume.is_deleting => {
             Some(Step::DiscardVolume { member: name.to_owned(), uid: volume.uid.clone() })
         }
@@ -159,6 +159,10 @@ fn why_unreachable(observed: &Observed, members: &[(&String, &Member)]) -> Wait 
         let message =
             format!("the store has no quorum, because {} started without data{gone}. {recover}", emptied.join(", "));
         return Wait::new(Gate::StoreUnreachable, emptied.first().copied(), message);
+    }
+    let then = "no leader of the map responds, so the operator replaces no member";
+    if let Some(wait) = members.iter().find_map(|(name, member)| why_hung(name, member, then)) {
+        return wait;
     }
     let has_majority = 2 * members.len() > usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
     let wait = match !was_known && observed.cluster.continues_earlier_store() {

@@ -22,6 +22,10 @@ pub enum Gate {
     MemberSilent,
     /// A member's Kubernetes node is down.
     NodeDown,
+    /// A member's disk does not finish its writes.
+    HungDisk,
+    /// Two running members don't reach each other.
+    LinkDown,
     /// A finalizer of another controller blocks the deletion of a pod.
     HeldByOthers,
     /// A volume belongs to another store.
@@ -71,7 +75,7 @@ pub enum Passes {
 
 impl Gate {
     /// Every gate, for tests and documentation.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::Paused,
         Self::DeletionProtected,
         Self::FinalBackup,
@@ -80,6 +84,8 @@ impl Gate {
         Self::VolumeNotBound,
         Self::MemberSilent,
         Self::NodeDown,
+        Self::HungDisk,
+        Self::LinkDown,
         Self::HeldByOthers,
         Self::ForeignVolume,
         Self::VolumesUnidentified,
@@ -109,6 +115,8 @@ impl Gate {
             Self::VolumeNotBound => ("VolumeNotBound", Passes::WithHelp),
             Self::MemberSilent => ("MemberSilent", Passes::ByItself),
             Self::NodeDown => ("NodeDown", Passes::WithHelp),
+            Self::HungDisk => ("HungDisk", Passes::WithHelp),
+            Self::LinkDown => ("LinkDown", Passes::WithHelp),
             Self::HeldByOthers => ("HeldByOthers", Passes::WithHelp),
             Self::ForeignVolume => ("ForeignVolume", Passes::WithHelp),
             Self::VolumesUnidentified => ("VolumesUnidentified", Passes::ByItself),

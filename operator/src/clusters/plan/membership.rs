@@ -11,7 +11,7 @@ use super::changes::{Step, Wait};
 use super::create::zone;
 use super::damage::Damaged;
 use super::gate::Gate;
-use super::quorum::{is_reachable, members_of_partitions_without_quorum};
+use super::quorum::{is_usable, members_of_partitions_without_quorum};
 use super::room::{Held, room_for};
 use super::stranded;
 use crate::clusters::addresses;
@@ -246,14 +246,14 @@ pub(super) struct MemberListUpdate {
     pub(super) held: Option<Wait>,
 }
 
-/// Returns whether a member is reachable and has a pod and a volume.
+/// Returns whether a member is reachable and has a pod and a working volume.
 fn is_healthy(observed: &Observed, member: &PlannedMember) -> bool {
-    is_reachable(member)
+    is_usable(observed, member)
         && observed.members.get(&member.name).is_some_and(|actual| actual.has_volume() && actual.has_pod())
 }
 
 /// Chooses `count` members to remove. In order of preference: named in the annotation, drained or marked for draining,
-/// unreachable, in the largest zone, with the fewest replicas, newest.
+/// unreachable or with a hung disk, in the largest zone, with the fewest replicas, newest.
 fn victims<'a>(observed: &Observed, parts: &Classified<'a>, remaining: &[&'a str], count: usize) -> BTreeSet<&'a str> {
     let mut victims = BTreeSet::new();
     for _ in 0..count {
@@ -268,7 +268,7 @@ fn victims<'a>(observed: &Observed, parts: &Classified<'a>, remaining: &[&'a str
             let ordinal = observed.members.get(*name).map_or(u64::MAX, |member| member.ordinal);
             let in_zone = zones[member.zone.as_str()];
             let holds = member.state != MemberState::Draining && !observed.cluster.drain.contains(*name);
-            (named, holds, is_reachable(member), usize::MAX - in_zone, member.replicas, u64::MAX - ordinal)
+            (named, holds, is_usable(observed, member), usize::MAX - in_zone, member.replicas, u64::MAX - ordinal)
         };
         victims.extend(left.iter().copied().min_by_key(rank));
     }

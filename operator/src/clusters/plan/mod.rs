@@ -19,6 +19,7 @@
 //! - A step deletes at most one pod or claim, unless the whole cluster is being deleted.
 //! - No volume is deleted while its member is in the map of a running store, or has a pod.
 //! - While a replica is damaged, no step restarts, drains or removes a running member with an undamaged replica of that partition.
+//! - No member is replaced for being slow, or for a link that is down.
 //!
 //! # Why `annulus dev -f` does not use this planner
 //!
@@ -29,6 +30,7 @@ mod adopt;
 mod changes;
 mod create;
 mod damage;
+mod faults;
 mod gate;
 mod growth;
 mod membership;

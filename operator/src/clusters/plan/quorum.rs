@@ -6,6 +6,7 @@ use annulus_client::MemberId;
 use annulus_client::admin::PlannedMember;
 
 use super::damage::Damaged;
+use super::faults::is_hung;
 use crate::clusters::model::{Member, Observed};
 use crate::stores::StoreView;
 
@@ -23,6 +24,11 @@ pub struct PartitionsAtRisk {
 /// Returns whether the map leader has had recent contact with a member.
 pub fn is_reachable(member: &PlannedMember) -> bool {
     member.heard_ms.is_some_and(|silent_ms| silent_ms < UNREACHABLE_AFTER_MS)
+}
+
+/// Returns whether a member is reachable, and can store what it receives.
+pub(super) fn is_usable(observed: &Observed, member: &PlannedMember) -> bool {
+    is_reachable(member) && !is_hung(observed, member)
 }
 
 /// Returns whether a reachable member is caught up and is not terminating. Readiness is ignored if its node is down,
@@ -77,12 +83,14 @@ pub(super) fn members_of_partitions_without_quorum(observed: &Observed, view: &S
     without_quorum.flat_map(|assignment| assignment.replicas.iter().copied()).collect()
 }
 
-/// A reachable member votes even if it is not ready.
+/// A reachable member votes even if it is not ready, unless its disk hangs.
 ///
 /// A new map leader has no reports yet. Until it does, members that respond to the operator count.
 fn can_vote(observed: &Observed, member: &PlannedMember) -> bool {
     let responds_to_operator = observed.members.get(&member.name).is_some_and(Member::is_in_a_store);
-    is_reachable(member) || (member.heard_ms.is_none() && responds_to_operator)
+    let is_running = is_reachable(member) || (member.heard_ms.is_none() && responds_to_operator);
+    let is_heard_by_peers = observed.members.get(&member.name).is_some_and(|actual| actual.is_reported_by_peers);
+    (is_running || is_heard_by_peers) && !is_hung(observed, member)
 }
 
 fn member_ids(view: &StoreView, is_included: impl Fn(&PlannedMember) -> bool) -> BTreeSet<MemberId> {

@@ -40,7 +40,7 @@ pub(super) fn next<'a>(observed: &Observed, view: &'a StoreView) -> Option<(&'a 
     let cluster = &observed.cluster;
     let members = staying(view);
     let is_well = |member: &&PlannedMember| {
-        let actual = observed.members.get(&member.name);
+        let actual = observed.members.get(&member.name).filter(|actual| actual.faults.is_empty());
         member.state == MemberState::Active && is_reachable(member) && actual.is_some_and(Member::is_settled)
     };
     let is_quiet = view.plan.settled

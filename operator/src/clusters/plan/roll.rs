@@ -4,6 +4,7 @@ use annulus_client::admin::PlannedMember;
 
 use super::changes::{Step, Wait};
 use super::damage::Damaged;
+use super::faults::{why_cut, why_hung};
 use super::gate::Gate;
 use super::membership::staying;
 use super::objects::is_outdated;
@@ -12,13 +13,16 @@ use super::reasons::{pod_problem, why_unheard};
 use crate::clusters::model::{Member, Observed};
 use crate::stores::StoreView;
 
-/// Returns the next outdated member: unhealthy ones first, then those that lead nothing, then by ordinal.
+/// Returns the next outdated member: unhealthy ones first, then those with a fault, then those that lead nothing, then by ordinal.
+/// A member with a hung disk is last, because its pod can't stop.
 pub(super) fn next<'a>(observed: &'a Observed, view: &'a StoreView) -> Option<(&'a PlannedMember, &'a Member)> {
     let members = view.plan.members.iter().filter_map(|member| Some((member, observed.members.get(&member.name)?)));
     let outdated =
         members.filter(|(_, actual)| is_outdated(observed, actual) && actual.has_pod() && actual.has_volume());
-    outdated
-        .min_by_key(|(member, actual)| (actual.is_ready() && is_reachable(member), member.leads > 0, actual.ordinal))
+    outdated.min_by_key(|(member, actual)| {
+        let is_up = actual.is_ready() && is_reachable(member);
+        (actual.hung_ms.is_some(), is_up, actual.faults.is_empty(), member.leads > 0, actual.ordinal)
+    })
 }
 
 /// Returns the step that restarts the next member, or the reason to wait. No voter restarts during a replacement,
@@ -26,9 +30,16 @@ pub(super) fn next<'a>(observed: &'a Observed, view: &'a StoreView) -> Option<(&
 pub(super) fn step(observed: &Observed, view: &StoreView, is_replacing: bool) -> Result<Option<Step>, Wait> {
     let Some((victim, actual)) = next(observed, view) else { return Ok(None) };
     let Some(pod) = &actual.pod else { return Ok(None) };
-    let may_vote = actual.is_ready() || is_reachable(victim);
+    let may_vote = actual.is_ready() || is_reachable(victim) || actual.is_reported_by_peers;
     if is_replacing && may_vote {
         return Ok(None);
+    }
+    let then = "the rolling update continues when the disk works or the member is replaced";
+    let hung = |member: &PlannedMember| why_hung(&member.name, observed.members.get(&member.name)?, then);
+    // The fault of another member can be the reason why this one is not ready, so these checks apply to every voter.
+    let of_others = staying(view).into_iter().find_map(hung).or_else(|| why_cut(observed, Some(&victim.name)));
+    if let Some(wait) = hung(victim).or(of_others.filter(|_| may_vote)) {
+        return Err(wait);
     }
     let is_healthy = |member: &PlannedMember| {
         is_reachable(member) && observed.members.get(&member.name).is_some_and(Member::is_settled)

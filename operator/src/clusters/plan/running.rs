@@ -12,10 +12,11 @@ use k8s_openapi::jiff::Timestamp;
 use super::changes::{Action, Plan, Step, Wait};
 use super::create::{discard, foreign, is_empty};
 use super::damage::Damaged;
+use super::faults::{why_cut, why_hung};
 use super::gate::Gate;
 use super::membership::{self, Membership};
 use super::objects::{create_members, ensure_objects};
-use super::quorum::is_reachable;
+use super::quorum::{is_reachable, is_usable};
 use super::reasons::{pod_problem, why_new_is_silent, why_terminating, why_unheard};
 use super::{rebalance, replace, replicas, roll, stranded};
 use crate::clusters::model::{Member, Observed, Pod, Volume};
@@ -58,6 +59,7 @@ pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
     waits.extend(membership.silent.iter().map(|name| why_new_is_silent(observed, name)));
     waits.extend(resize_wait);
     waits.extend(moves(view));
+    waits.extend(why_cut(observed, None));
     waits.extend(membership::staying(view).into_iter().find_map(|member| why_unhealthy(observed, view, member)));
     waits.extend(Damaged::of(observed, view).check_all("a restart of another member").err());
     plan.evictable = evictable(observed, view, &plan);
@@ -119,7 +121,7 @@ fn drain(observed: &Observed, view: &StoreView) -> Result<Option<Step>, Wait> {
     if let Some(refused) = observed.refused(Step::DRAIN).next() {
         return Err(Wait::refused(refused, &[&member.name], &format!("draining {}", member.name)));
     }
-    if is_reachable(member) {
+    if is_usable(observed, member) {
         Damaged::of(observed, view).check(member.id, &format!("draining {}", member.name))?;
     }
     Ok(Some(Step::Drain { member: member.name.clone() }))
@@ -171,6 +173,15 @@ fn why_unhealthy(observed: &Observed, view: &StoreView, member: &PlannedMember) 
     let actual = observed.members.get(&member.name);
     let pod = actual.and_then(|actual| actual.pod.as_ref());
     let is_ready = actual.is_some_and(Member::is_ready);
+    if is_ready && is_reachable(member) {
+        return None;
+    }
+    let due = replace::due_s(observed, view, member).and_then(|due_s| Timestamp::from_second(due_s).ok());
+    let replacement = due.map(|due| format!("the operator replaces the member at {due}"));
+    let then = replacement.as_deref().unwrap_or("the operator can't replace the member now");
+    if let Some(wait) = actual.and_then(|actual| why_hung(&member.name, actual, then)) {
+        return Some(wait);
+    }
     let (gate, message) = match pod {
         Some(pod) if pod.node_is_down => (Gate::NodeDown, on_a_dead_node(observed, member, pod)),
         Some(pod) if pod.is_deleting => {
@@ -180,13 +191,10 @@ fn why_unhealthy(observed: &Observed, view: &StoreView, member: &PlannedMember) 
                 format!("pod {} is stopping and will be recreated", member.name),
             ));
         }
-        Some(_) if is_ready && is_reachable(member) => return None,
         Some(_) if is_ready => (Gate::MemberBehind, why_unheard(observed, member)),
         Some(pod) => {
             let why = pod_problem(pod).map_or_else(|| format!("pod {} is not ready", member.name), str::to_owned);
-            let due = replace::due_s(observed, view, member).filter(|_| pod.trouble.is_some());
-            let due = due.and_then(|due_s| Timestamp::from_second(due_s).ok());
-            let then = due.map(|due| format!("; the operator replaces the member at {due}")).unwrap_or_default();
+            let then = replacement.filter(|_| pod.trouble.is_some()).map(|it| format!("; {it}")).unwrap_or_default();
             (Gate::MemberNotReady, why + &then)
         }
         None => (Gate::PodNotReady, format!("{} has no pod", member.name)),
@@ -225,7 +233,8 @@ fn evictable(observed: &Observed, view: &StoreView, plan: &Plan) -> u32 {
     }
     let is_quiet = view.plan.settled && plan.step.is_none() && roll::next(observed, view).is_none();
     let staying = membership::staying(view);
-    let is_healthy = |actual: &Member| actual.is_settled() && actual.has_volume();
+    let is_healthy =
+        |actual: &Member| actual.is_settled() && actual.has_volume() && actual.links_down().next().is_none();
     let all_healthy =
         staying.iter().all(|member| is_reachable(member) && observed.members.get(&member.name).is_some_and(is_healthy));
     u32::from(is_quiet && all_healthy && Damaged::of(observed, view).is_empty())

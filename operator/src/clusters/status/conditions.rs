@@ -1,5 +1,7 @@
 //! The conditions of a StorageCluster. `docs/troubleshooting.md` lists every reason with its remedy.
 
+use std::collections::BTreeSet;
+
 use annulus_access::Clients;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
@@ -420,6 +422,17 @@ fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
                 true,
                 "MembersMissing",
                 format!("only {existing} of {wanted} members exist; see status.plan"),
+            );
+        }
+        let faults = status.members.iter().filter(|member| member.state != "Left").flat_map(|member| &member.faults);
+        // Both ends of a link have the same message.
+        let messages = BTreeSet::from_iter(faults.clone().map(|fault| fault.message.as_str()));
+        if let Some(first) = faults.min_by_key(|fault| &fault.message) {
+            return Finding::new(
+                kind,
+                true,
+                &first.reason,
+                Vec::from_iter(messages.into_iter().take(NAMED)).join("; "),
             );
         }
         return Finding::new(kind, false, "AllWell", "all members are ready");

@@ -92,10 +92,11 @@ fn member(
         },
         replace_at: in_map
             .zip(view)
-            .filter(|_| unheard == Some(true))
+            .filter(|_| unheard == Some(true) || actual.hung_ms.is_some())
             .and_then(|(member, view)| Timestamp::from_second(replacement_due_s(observed, view, member)?).ok())
             .map(|due| due.to_string()),
         disk: known.and_then(|known| known.disk),
+        faults: actual.faults.clone(),
     }
 }
 
@@ -112,7 +113,7 @@ fn partitions(view: &StoreView, id: MemberId) -> (i64, i64) {
 /// its report.
 fn is_missing(member: &PlannedMember, actual: &Member) -> bool {
     let is_well = actual.is_ready() && actual.answer.is_some();
-    !is_reachable(member) && !is_well
+    !is_reachable(member) && !is_well && !actual.is_reported_by_peers
 }
 
 /// Writes current disk usage into the status.
@@ -167,7 +168,7 @@ pub(super) fn loses_volume(actual: &Member) -> bool {
 
 /// Returns the reason and message for a member's problem. A claim without a volume takes precedence over an
 /// unschedulable pod.
-pub(super) fn member_problem(actual: &Member) -> Option<(&'static str, &str)> {
+pub(super) fn member_problem(actual: &Member) -> Option<(&str, &str)> {
     if loses_volume(actual) {
         return Some(("VolumeDeleting", VOLUME_DELETING));
     }
@@ -179,7 +180,7 @@ pub(super) fn member_problem(actual: &Member) -> Option<(&'static str, &str)> {
     match actual.pod.as_ref().and_then(|pod| pod.trouble.as_ref()) {
         Some(trouble) if trouble.kind != TroubleKind::Unschedulable => Some((trouble.kind.name(), &trouble.text)),
         Some(trouble) => of_volume.or(Some((trouble.kind.name(), &trouble.text))),
-        None => of_volume,
+        None => of_volume.or_else(|| actual.faults.first().map(|fault| (&*fault.reason, &*fault.message))),
     }
 }
 

@@ -162,6 +162,7 @@ fn waiting_phase(observed: &Observed, view: &StoreView, gate: Gate) -> &'static 
     let is_well = |name: &&str| observed.members.get(*name).is_some_and(|it| it.is_settled());
     match gate {
         Gate::NodeDown => "NodeDown",
+        Gate::HungDisk | Gate::LinkDown => "Degraded",
         _ if is_member_missing && only_restart => "Restarting",
         _ if is_member_missing && !names.iter().all(is_well) => "Degraded",
         _ => "Waiting",
