@@ -115,6 +115,8 @@ pub mod annotations {
     pub const GROWN_SIZE: &str = "annulus.dev/grown-size";
     /// On a volume: the bytes of its file system before its last resize. Only with `spec.storage.autoGrow`.
     pub const DISK_BYTES_BEFORE: &str = "annulus.dev/disk-bytes-before";
+    /// On a volume: its store was created with default requests for CPU and memory.
+    pub const DEFAULT_REQUESTS: &str = "annulus.dev/default-requests";
     /// On a volume: the zone that its member was created for. Its pods run only there.
     pub const ZONE: &str = "annulus.dev/zone";
     /// On the operator's Lease: the highest generation of any holder so far. It never decreases.

@@ -107,7 +107,8 @@ pub struct StorageClusterSpec {
     #[serde(default)]
     pub storage: Storage,
     /// CPU and memory requests and limits of each member, as in a container. To limit memory, set limits.memory. The
-    /// default of settings.cacheBytes follows that limit. Without limits, a member can use all resources of its node. A
+    /// default of settings.cacheBytes follows that limit. Without limits, a member can use all resources of its node. Members
+    /// of a new store request 100m of CPU and 128Mi of memory, unless this field or a LimitRange sets that resource. A
     /// change restarts the members one at a time. Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits":
     /// {"memory": "1Gi"}}.
     #[serde(default, skip_serializing_if = "Option::is_none")]

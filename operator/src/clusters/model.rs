@@ -75,6 +75,8 @@ pub struct Cluster {
     pub omits_user: bool,
     /// Size that `spec.storage.autoGrow` has chosen last, according to the claims. `None` if the volumes never grew that way.
     pub grown_bytes: Option<u64>,
+    /// Whether pods get default requests: the store is new, or its claims record that.
+    pub has_default_requests: bool,
     /// Members to drain: they lose all replicas but remain members.
     pub drain: BTreeSet<String>,
     /// Members that leave first, in this order.
@@ -146,6 +148,8 @@ pub struct Volume {
     pub resized_at_s: Option<i64>,
     /// Size that `spec.storage.autoGrow` has chosen, at most the requested one.
     pub grown_bytes: Option<u64>,
+    /// Whether its store was created with default requests.
+    pub has_default_requests: bool,
     /// Size of the file system before the last resize.
     pub disk_bytes_before: Option<u64>,
     /// The zone that its member was created for; `None`: any.

@@ -18,6 +18,7 @@ pub mod budget;
 mod name;
 pub mod network_policy;
 pub mod pod;
+pub mod requests;
 mod scheduling;
 pub mod services;
 pub mod template;
@@ -89,6 +90,8 @@ pub struct Facts {
     pub omits_user: bool,
     /// Size that `spec.storage.autoGrow` has chosen last. Claims pass it on to those of new members.
     pub grown_bytes: Option<u64>,
+    /// Whether pods get default [`requests`]. Claims pass it on in the same way.
+    pub has_default_requests: bool,
 }
 
 /// The inputs of the NetworkPolicy that are not in the spec.

@@ -24,6 +24,7 @@ pub(crate) fn default() -> Facts {
         restarted_at: None,
         omits_user: false,
         grown_bytes: None,
+        has_default_requests: false,
         security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
         network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
     }

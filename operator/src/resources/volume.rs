@@ -23,6 +23,8 @@ pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
     annotations.extend(owned(annotations::KEPT_BY_ARGO));
     annotations.extend(member.zone.iter().map(|zone| (annotations::ZONE.to_owned(), zone.clone())));
     annotations.extend(facts.grown_bytes.map(|bytes| (annotations::GROWN_SIZE.to_owned(), quantity::text(bytes))));
+    annotations
+        .extend(facts.has_default_requests.then(|| (annotations::DEFAULT_REQUESTS.to_owned(), "true".to_owned())));
     let requests = BTreeMap::from([("storage".to_owned(), Quantity(storage.size.clone()))]);
     PersistentVolumeClaim {
         metadata,

@@ -7,6 +7,7 @@
 //!  damage ─────▶ scene                  the same, while members report damaged replicas
 //!  faults ─────▶ scene                  the same, while disks hang, members are slow and links are down
 //!  growth ─────▶ scene                  the same, while the disks of members fill
+//!  requests ───▶ scene                  the default requests of pods
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, limits, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
@@ -41,6 +42,7 @@ mod planner;
 mod platforms;
 mod reconciler;
 mod released_secrets;
+mod requests;
 mod restoring;
 mod scene;
 mod settings;

@@ -45,7 +45,7 @@ const fn custom(resource: Resource) -> Resource {
     resource
 }
 
-static RESOURCES: [Resource; 23] = [
+static RESOURCES: [Resource; 24] = [
     with_status(plain("", "v1", "nodes", "Node", false)),
     with_status(plain("", "v1", "namespaces", "Namespace", false)),
     with_status(plain("", "v1", "pods", "Pod", true)),
@@ -75,6 +75,7 @@ static RESOURCES: [Resource; 23] = [
     custom(plain("annulus.dev", "v1alpha1", "storagekeyspaces", "StorageKeyspace", true)),
     with_generation(with_status(plain("batch", "v1", "jobs", "Job", true))),
     with_generation(with_status(plain("apps", "v1", "deployments", "Deployment", true))),
+    plain("", "v1", "limitranges", "LimitRange", true),
 ];
 
 /// One of the server's resources.
@@ -135,6 +136,10 @@ impl Kind {
 
     pub(crate) fn claims() -> Self {
         const { Self::named("persistentvolumeclaims").unwrap() }
+    }
+
+    pub(crate) fn limit_ranges() -> Self {
+        const { Self::named("limitranges").unwrap() }
     }
 
     pub(crate) fn nodes() -> Self {

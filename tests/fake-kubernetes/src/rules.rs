@@ -128,6 +128,19 @@ pub(crate) fn admit(key: &Key, object: &mut Value, version: u64) {
     }
 }
 
+/// Fills in the default requests of a LimitRange. Its other fields have no effect.
+pub(crate) fn request_defaults(pod: &mut Value, range: &Value) {
+    let limits = range["spec"]["limits"].as_array().into_iter().flatten();
+    for (name, amount) in limits.filter_map(|limit| limit["defaultRequest"].as_object()).flatten() {
+        for container in items(&mut pod["spec"], "containers") {
+            let request = &mut container["resources"]["requests"][name];
+            if request.is_null() {
+                request.clone_from(amount);
+            }
+        }
+    }
+}
+
 /// Rejects changes of immutable fields and invalid combinations.
 pub(crate) fn check_change(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<(), Error> {
     let finalizers = |object: &Value| object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();

@@ -110,6 +110,11 @@ impl Store {
             object.remove(STATUS);
         }
         rules::admit(key, &mut object, self.version());
+        if key.kind == Kind::pods() {
+            for (_, range) in self.list(Kind::limit_ranges(), Some(&key.namespace)) {
+                rules::request_defaults(&mut object, &range);
+            }
+        }
         if key.kind == Kind::claims() && object["spec"]["storageClassName"].is_null() {
             let is_default = |class: &Value| {
                 class["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] == "true"

@@ -34,7 +34,7 @@ use super::observe::addresses;
 use super::plan::{Action, Plan, Step, Stop};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::subset::is_within;
-use crate::resources::{self, ADMIN_PORT, Facts, MemberName, field_managers};
+use crate::resources::{self, ADMIN_PORT, Facts, MemberName, field_managers, requests};
 use crate::security;
 use crate::stores::{self, address};
 use error::failed;
@@ -196,7 +196,7 @@ impl Cluster<'_> {
             }
             Action::CreatePod { member, ordinal, zone } => {
                 let member = member_name(member, *ordinal, zone.as_ref());
-                let pod = resources::pod::pod(self.facts, &member);
+                let pod = self.pod(&member).await.map_err(failed("created", "pod", &member.name))?;
                 self.create_or_reclaim(&self.pods(), "pod", &member, &pod).await
             }
             Action::ReclaimVolume { member, ordinal } => {
@@ -236,6 +236,28 @@ impl Cluster<'_> {
                 self.patch_volume(member, json!({"metadata": {"labels": labels, "annotations": annotations}})).await
             }
         }
+    }
+
+    /// Builds a pod with its default requests. A dry run shows which resources a LimitRange sets. A default could violate that range.
+    async fn pod(&self, member: &MemberName) -> kube::Result<Pod> {
+        let mut pod = resources::pod::pod(self.facts, member);
+        if !self.facts.has_default_requests || requests::missing(&pod).is_empty() {
+            return Ok(pod);
+        }
+        let missing = match self.pods().create(&dry_run(), &pod).await {
+            Ok(admitted) => requests::missing(&admitted),
+            // Before a restart, the old pod still has the name and uses the quota.
+            Err(kube::Error::Api(status))
+                if status.is_already_exists() || status.message.contains("exceeded quota") =>
+            {
+                Vec::new()
+            }
+            // A ResourceQuota or a policy can require requests.
+            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => requests::missing(&pod),
+            Err(error) => return Err(error),
+        };
+        requests::add(&mut pod, missing);
+        Ok(pod)
     }
 
     /// Creates an object. If it already exists, checks its owner and restores its metadata.
@@ -394,8 +416,9 @@ impl Cluster<'_> {
         let existing = self.observed.members.get(member);
         let ordinal = existing.map(|existing| existing.ordinal).unwrap_or_default();
         let zone = existing.and_then(|existing| existing.volume.as_ref()?.zone.as_ref());
-        let pod = resources::pod::pod(self.facts, &member_name(member, ordinal, zone));
-        match check_dry_run(self.pods().create(&dry_run(), &pod).await) {
+        let created =
+            async { self.pods().create(&dry_run(), &self.pod(&member_name(member, ordinal, zone)).await?).await };
+        match check_dry_run(created.await) {
             // The old pod counts against the quota until it is gone.
             Err(kube::Error::Api(status)) if status.code == 403 && status.message.contains("exceeded quota") => Ok(()),
             dry_run => dry_run.map_err(failed("recreated, so it was not restarted", "pod", member)),

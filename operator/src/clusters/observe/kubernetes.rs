@@ -181,6 +181,7 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         resize_trouble: resize::why_stuck(claim, &cluster.spec.storage, class.as_deref().unwrap_or("(default)"), now_s),
         resized_at_s: resize::number(claim, annotations::RESIZED_AT),
         grown_bytes: resize::grown(claim),
+        has_default_requests: claim.annotations().contains_key(annotations::DEFAULT_REQUESTS),
         disk_bytes_before: resize::number(claim, annotations::DISK_BYTES_BEFORE),
         zone: claim.annotations().get(annotations::ZONE).cloned(),
         is_deleting: claim.metadata.deletion_timestamp.is_some(),

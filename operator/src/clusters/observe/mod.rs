@@ -92,6 +92,8 @@ pub async fn observe(
         store(stores, &cluster, &members).await
     };
     cluster.grown_bytes = grown_bytes(&members);
+    cluster.has_default_requests = (members.is_empty() && !cluster.was_made)
+        || members.values().flat_map(|member| &member.volume).any(|volume| volume.has_default_requests);
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
     let answers =
         members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
@@ -152,6 +154,7 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         network: cluster.network.clone(),
         omits_user: cluster.omits_user,
         grown_bytes: cluster.grown_bytes,
+        has_default_requests: cluster.has_default_requests,
     }
 }
 
@@ -175,6 +178,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         network: Network { operator_namespace: defaults.operator_namespace.clone(), isolation: Isolation::None },
         omits_user: defaults.omits_user,
         grown_bytes: None,
+        has_default_requests: false,
         drain: named(annotations::DRAIN).into_iter().collect(),
         remove: named(annotations::REMOVE),
         deleting: resource.metadata.deletion_timestamp.is_some(),
