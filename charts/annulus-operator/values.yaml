@@ -172,8 +172,8 @@ metrics:
     # Extra annotations, such as `grafana_folder: Annulus`.
     annotations: {}
   # Creates a PrometheusRule with alerts about stores, the operator and sidecars. See docs/troubleshooting.md#alerts.
-  # AnnulusOperatorMissing, AnnulusMembersNotReady and AnnulusMembersLost use kube-state-metrics. The alerts about quotas
-  # and limits need podMonitor.
+  # AnnulusOperatorMissing, AnnulusMembersNotReady and AnnulusMembersLost use kube-state-metrics. The alerts about quotas,
+  # limits and faults need podMonitor.
   alerts:
     enabled: false
     # Alert when a certificate expires within this number of hours. It must be less than a third of

@@ -314,12 +314,44 @@ def store_members(board: Dashboard) -> None:
     )
 
 
+def store_faults(board: Dashboard) -> None:
+    board.heading("Slow members and broken links")
+    faults = f"max by (name, other, cause) (annulus_fault{{{STORE}}})"
+    board.line(
+        timeline(
+            "Faults",
+            "The member, or both ends of a link, and the cause. docs/troubleshooting.md#faults has the remedies.",
+            {"{{members}} ({{cause}})": f'label_join({faults}, "members", " ", "name", "other")'},
+            states(("Good", "green"), ("Fault", "red")),
+            "No faults",
+        ),
+        chart(
+            "Slowest syncs, p99",
+            "A write waits for the syncs of a majority. A sync that hangs appears only under Faults.",
+            {"{{pod}}": top(quantile(0.99, "annulus_wal_sync_seconds", STORE, "pod"))},
+            "s",
+        ),
+        chart(
+            "Slowest disk reads, p99",
+            "One member far above the others has a slow or busy disk.",
+            {"{{pod}}": top(quantile(0.99, "annulus_disk_read_seconds", STORE, "pod"))},
+            "s",
+        ),
+        chart(
+            "Elections",
+            "Elections without a restart or a move indicate an unstable member or network.",
+            {"{{pod}}": top(rate("annulus_elections_total", STORE, "pod"))},
+            "ops",
+        ),
+    )
+
+
 def store() -> Dashboard:
     # Either source is enough to list a store.
     known = '__name__=~"annulus_operator_cluster_members|annulus_member"'
     variables = [variable("namespace", "Namespace", f"{{{known}}}"), variable("cluster", "Store", f'{{{known}, namespace="$namespace"}}')]
     board = Dashboard("annulus-store", "Annulus / Store", "Health, requests, space and members of one store.", variables)
-    for section in (store_health, store_requests, store_space, store_coordination, store_members):
+    for section in (store_health, store_requests, store_space, store_coordination, store_members, store_faults):
         section(board)
     return board
 

@@ -6,6 +6,7 @@ instead of `[::]`, and gets local folders instead of its mount paths. Each claim
 
 import os
 import re
+import signal
 import socket
 import subprocess
 import threading
@@ -73,6 +74,15 @@ class Kubelet:
             path.mkdir()
             run("mount", "-t", "tmpfs", "-o", f"size={CLAIM_BYTES}", "tmpfs", path)
         return path
+
+    def pause(self, pod: Json, seconds: float) -> None:
+        """Stops the program of a pod for this time."""
+        process = self._processes[pod["metadata"]["uid"]]
+        process.send_signal(signal.SIGSTOP)
+        try:
+            time.sleep(seconds)
+        finally:
+            process.send_signal(signal.SIGCONT)
 
     def _run(self) -> None:
         try:

@@ -17,6 +17,8 @@ from promql import selectors, targets, with_variables
 from world import MEMBERS, OPEN, QUOTA_KEYS, QUOTA_PREFIX, SECURE, SIDECAR, SIDECAR_ETCD, STORE, World, base64
 
 QUIET_SECONDS = 4
+PAUSE_SECONDS = 1.5
+BETWEEN_PAUSES_SECONDS = 2
 VARIABLES = {"namespace": SECURE, "cluster": STORE, "job": RELEASE, "__rate_interval": "10s"}
 
 
@@ -27,7 +29,7 @@ class Live(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.world = World(cls.enterClassContext(ExitStack()))
 
-    def fires(self, name: str, **labels: str) -> Json:
+    def fires(self, name: str, /, **labels: str) -> Json:
         """Waits for an alert with these labels, and checks its texts."""
 
         def find() -> Json | None:
@@ -175,6 +177,21 @@ class Live(unittest.TestCase):
         self.world.until("a read fails", lambda: self.world.get_secure(last, "/v1/kv/a?timeout=500ms", token).status >= 500)
         self.world.kubelet.down -= {first, second}
         self.ends("AnnulusNotAvailable", namespace=SECURE)
+
+    def test_a_member_that_keeps_pausing_fires_an_alert(self) -> None:
+        self.shows("Members not ready", 0)
+        pod = self.world.members(SECURE)[0]
+        name = pod["metadata"]["name"]
+
+        def pause() -> object:
+            self.world.kubelet.pause(pod, PAUSE_SECONDS)
+            time.sleep(BETWEEN_PAUSES_SECONDS)
+            # The metric has a sample only during a fault.
+            self.world.collect_metrics()
+            return self.world.prometheus.query(f'annulus_fault{{name="{name}", cause="pauses"}}')
+
+        self.world.until("the members report the pauses", pause)
+        self.fires("AnnulusMemberSlow", namespace=SECURE, cluster=STORE, name=name, cause="pauses")
 
     def test_a_pod_without_its_sidecar_fires_an_alert(self) -> None:
         self.fires("AnnulusSidecarsMissing", namespace=SECURE, cluster=STORE)

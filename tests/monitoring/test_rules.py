@@ -16,6 +16,7 @@ HOUR = 3600
 STORE = {"namespace": "shop", "cluster": "demo"}
 SCHEDULE = {**STORE, "schedule": "nightly"}
 KEYSPACE = {"namespace": "shop", "keyspace": "config"}
+FAULTY = {**STORE, "name": "demo-a"}
 QUOTA = {**STORE, "prefix": "orders/", "resource": "bytes"}
 
 
@@ -75,6 +76,11 @@ def quota(used: int, limit: int) -> list[Series]:
 
 def rejections(minutes: int) -> list[Series]:
     return [Series("annulus_limit_rejections_total", {**STORE, "limit": "keys"}, 0, 100, minutes)]
+
+
+def fault(cause: str, other: str = "", minutes: int = FAULT_MINUTES) -> list[Series]:
+    """Two members report the fault."""
+    return [Series("annulus_fault", {**FAULTY, "cause": cause, "other": other, "pod": pod}, None, 1, minutes) for pod in "ab"]
 
 
 def member_up(pod: str, faulty: int) -> Series:
@@ -140,6 +146,13 @@ CASES = [
     Case("AnnulusQuotaNearlyFull", None, quota(1, 0)),
     Case("AnnulusRequestsLimited", 10, rejections(FAULT_MINUTES), {**STORE, "limit": "keys"}),
     Case("AnnulusRequestsLimited", None, rejections(2)),
+    Case("AnnulusDiskHung", 1, fault("hung_disk"), FAULTY),
+    Case("AnnulusDiskHung", None, fault("slow_disk")),
+    Case("AnnulusLinkDown", 5, fault("link_down", "demo-b"), {**FAULTY, "other": "demo-b"}),
+    Case("AnnulusLinkDown", None, fault("link_down", "demo-b", minutes=4)),
+    Case("AnnulusMemberSlow", 10, fault("starved_cpu"), {**FAULTY, "cause": "starved_cpu"}),
+    Case("AnnulusMemberSlow", None, fault("pauses", minutes=5)),
+    Case("AnnulusMemberSlow", None, fault("hung_disk") + fault("link_down", "demo-b")),
     Case("AnnulusMembersNotScraped", 15, [member_up("a", 0), member_up("b", 0), condition("Available", 1, 1)]),
     Case("AnnulusMembersNotScraped", None, [member_up("a", 0), member_up("b", 1), condition("Available", 1, 1)]),
     Case("AnnulusMembersNotScraped", None, [member_up("a", 0), member_up("b", 0), condition("Available", 1, 0)]),
@@ -172,6 +185,9 @@ class Rules(unittest.TestCase):
             folder = Path(name)
             (folder / "rules.json").write_text(json.dumps(self.chart.only("PrometheusRule")["spec"]))
             run("promtool", "check", "rules", "--lint-fatal", folder / "rules.json")
-            tests = {"rule_files": ["rules.json"], "evaluation_interval": "1m", "tests": [case.json() for case in CASES]}
-            (folder / "tests.json").write_text(json.dumps(tests))
-            self.assertIn("SUCCESS", run("promtool", "test", "rules", folder / "tests.json").decode())
+            # promtool evaluates every rule for every case, which is slow.
+            for rule in self.chart.alerts:
+                (folder / "rule.json").write_text(json.dumps({"groups": [{"name": "annulus", "rules": [rule]}]}))
+                cases = [case.json() for case in CASES if case.alert == rule["alert"]]
+                (folder / "tests.json").write_text(json.dumps({"rule_files": ["rule.json"], "evaluation_interval": "1m", "tests": cases}))
+                self.assertIn("SUCCESS", run("promtool", "test", "rules", folder / "tests.json").decode())

@@ -52,7 +52,7 @@ spec:
         severity: warning
       annotations:
         summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has been degraded for 15 minutes" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusDegraded" "A member is not ready, and the operator has not been able to repair or replace it. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDegraded" "A member is not ready or has a fault, and the operator has not been able to repair or replace it. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     - alert: AnnulusDamageNotRepaired
       expr: max by (namespace, cluster, member, partition) (annulus_operator_cluster_damage_timestamp_seconds{repaired="false"})
       for: 15m
@@ -208,6 +208,32 @@ spec:
       annotations:
         summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} keeps rejecting requests that exceed a limit on {{ $labels.limit }}" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusRequestsLimited" "Slow the client down, delete keys, or raise the limit in its StorageAccess. Run `kubectl annulus {{ if eq $labels.limit `requests` }}top{{ else }}usage{{ end }} --cluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to find the client or the prefix.") | nindent 8 }}
+    # `max`, because each member reports the faults of all members.
+    - alert: AnnulusDiskHung
+      expr: max by (namespace, cluster, name) (annulus_fault{cause="hung_disk"}) == 1
+      for: 1m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "The disk of {{ $labels.name }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} hangs" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDiskHung" "A sync does not return, so the member stores no writes. Check its volume and the kernel log of its node. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see when the operator replaces it.") | nindent 8 }}
+    - alert: AnnulusLinkDown
+      expr: max by (namespace, cluster, name, other) (annulus_fault{cause="link_down"}) == 1
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "The link between {{ $labels.name }} and {{ $labels.other }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is down" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusLinkDown" "Both members run, and their requests go through a third one. Do not stop other members. Check the NetworkPolicies, firewall rules and routes between the two pods.") | nindent 8 }}
+    # The range bridges the gaps of a fault that keeps returning.
+    - alert: AnnulusMemberSlow
+      expr: max by (namespace, cluster, name, cause) (max_over_time(annulus_fault{cause!~"hung_disk|link_down"}[1m])) == 1
+      for: 10m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "{{ $labels.name }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is slow: {{ $labels.cause }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusMemberSlow" "The other members lead its partitions. If one of them fails, requests wait for this member. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the measured time.") | nindent 8 }}
     - alert: AnnulusMembersNotScraped
       expr: max by (namespace, cluster) (up{job="annulus"}) == 0 and on (namespace, cluster) (annulus_operator_cluster_condition{condition="Available"} == 1)
       for: 15m
