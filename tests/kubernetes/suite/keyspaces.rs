@@ -19,7 +19,7 @@ const NAME: &str = "patroni";
 const SLOW_LIMIT: Duration = Duration::from_secs(360);
 
 /// A namespace with a keyspace and an application.
-struct Team<'a> {
+pub(crate) struct Team<'a> {
     store: &'a Cluster<'a>,
     namespace: &'a str,
     uses_sidecar: bool,
@@ -27,7 +27,7 @@ struct Team<'a> {
 
 impl<'a> Team<'a> {
     /// Starts the store, and both teams. The second one has the sidecar.
-    async fn start(store: &'a Cluster<'a>, namespaces: &'a [String; 2], spec: &Value) -> [Self; 2] {
+    pub(crate) async fn start(store: &'a Cluster<'a>, namespaces: &'a [String; 2], spec: &Value) -> [Self; 2] {
         let mut spec = spec.clone();
         merge(&mut spec, &json!({"access": {"namespaces": namespaces}}));
         store.create(3, &spec).await;
@@ -117,7 +117,7 @@ impl<'a> Team<'a> {
     }
 
     /// Waits for new events, and checks that none is missing. Returns the observations of the application.
-    async fn until_working(&self, after: &str) -> Value {
+    pub(crate) async fn until_working(&self, after: &str) -> Value {
         let before = self.seen().await.map_or(0, |seen| number(&seen, "/events"));
         let seen = until(&format!("{} works after {after}", self.namespace), WAIT_LIMIT, async || {
             let seen = self.seen().await?;

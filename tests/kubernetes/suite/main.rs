@@ -11,6 +11,7 @@
 //! - [`tutorial`]: the commands of `docs/tutorial.md`, and their output.
 //! - [`life`]: creation, scaling, a reverted scale-down, rollouts and a lost volume, all under load.
 //! - [`faults`]: nodes are killed, frozen, partitioned and removed.
+//! - [`slow_members`]: a link is cut and a file system frozen, while leases and watches run. Only on kind.
 //! - [`refusals`]: invalid resources, and the API server's error messages.
 //! - [`broken`]: missing images, nodes and storage classes; objects that the operator does not own.
 //! - [`reports`]: status and events name the cause of each fault, even after the operator's node is lost.
@@ -71,12 +72,14 @@ mod load;
 mod metrics;
 mod nodes;
 mod operators;
+mod partial_faults;
 mod recovery;
 mod refusals;
 mod releases;
 mod reports;
 mod scenario;
 mod sidecars;
+mod slow_members;
 mod teams;
 mod tls;
 mod tutorial;

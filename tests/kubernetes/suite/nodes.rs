@@ -89,6 +89,11 @@ impl Nodes {
         Some(Self { backend: given.or(kind)?, pending_undo: Vec::new() })
     }
 
+    /// Whether the nodes are containers on this machine.
+    pub(crate) fn are_containers(&self) -> bool {
+        self.backend == Backend::Kind
+    }
+
     /// Injects or undoes a fault.
     pub(crate) async fn act(&mut self, fault: Fault, node: &str) {
         // Record the undo step first, because a failed command may have had a partial effect.
