@@ -65,7 +65,7 @@ fn budget(scene: &Scene) -> Value {
 async fn a_slow_member_is_reported_once_and_is_not_replaced() {
     let (mut scene, names) = settled(3).await;
     let (pods, healthy_budget) = (scene.pod_uids(), budget(&scene));
-    for (cause, reason) in [("slow_disk", "SlowDisk"), ("starved_cpu", "StarvedCpu"), ("newer", "OtherFault")] {
+    for (cause, reason) in [("slow_disk", "SlowDisk"), ("slow_reads", "SlowReads"), ("newer", "OtherFault")] {
         scene.nodes.add_fault(fault(&scene, &names[1], cause));
         rounds(&mut scene, 2).await;
         let (state, message) = condition(&scene, "Degraded");
@@ -84,6 +84,17 @@ async fn a_slow_member_is_reported_once_and_is_not_replaced() {
     rounds(&mut scene, AFTER_SECONDS + 5).await;
     assert_eq!((&*condition(&scene, "Degraded").0, scene.pod_uids()), ("False AllWell", pods));
     assert_eq!((notes(&scene, "FaultEnded").len(), notes(&scene, "MemberInTrouble").len()), (3, 0));
+}
+
+#[tokio::test]
+async fn a_member_that_is_not_ready_because_of_pauses_is_neither_restarted_nor_replaced() {
+    let (mut scene, names) = settled(3).await;
+    let pods = scene.pod_uids();
+    scene.nodes.add_fault(fault(&scene, &names[1], "pauses"));
+    rounds(&mut scene, 3 * AFTER_SECONDS).await;
+    let (state, message) = condition(&scene, "Degraded");
+    assert!(state == "True Pauses" && message.contains(&format!("not ready: {}", names[1])), "{state}: {message}");
+    assert_eq!((scene.pod_uids(), claims(&scene)), (pods, names));
 }
 
 #[tokio::test]
@@ -181,7 +192,7 @@ async fn a_rollout_starts_with_a_slow_member_and_waits_for_the_replacement_of_a_
     for hung in [0, 2] {
         let (mut scene, names) = settled(3).await;
         let old = scene.pod_uids();
-        scene.nodes.add_fault(fault(&scene, &names[2], "starved_cpu"));
+        scene.nodes.add_fault(fault(&scene, &names[2], "slow_disk"));
         scene.annotate(annotations::RESTARTED_AT, "now");
         let has_restarted = |scene: &Scene| {
             scene.pods().len() == 3 && scene.pod_uids()[2] != old[2] && scene.nodes.process(&names[2]).is_some()
@@ -205,7 +216,7 @@ async fn a_step_goes_to_healthy_members_first_and_its_failure_is_an_event() {
     let (mut scene, names) = settled(5).await;
     hang(&scene, &names[0]);
     lose_reports(&scene, &names[1]);
-    scene.nodes.add_fault(fault(&scene, &names[2], "pauses"));
+    scene.nodes.add_fault(fault(&scene, &names[2], "slow_reads"));
     scene.nodes.lose_lists(true);
     scene.until("the step fails", |scene| scene.status().phase == "Failing").await;
     scene.skip(1).await;

@@ -159,7 +159,9 @@ impl Nodes {
     /// Whether a pod is in the ring.
     pub fn is_ready(&self, pod: &str) -> bool {
         let Some((id, is_member)) = self.process(pod) else { return false };
+        let pauses = self.lock().faults.iter().any(|(fault, _)| fault["name"] == pod && fault["cause"] == "pauses");
         is_member
+            && !pauses
             && self
                 .lock()
                 .store

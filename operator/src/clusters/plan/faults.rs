@@ -1,7 +1,7 @@
 //! Hung disks and links that are down, and the steps that must wait for them.
 //!
 //! A member with a hung disk still sends reports, but stores nothing. A member behind a cut link may send none to the map leader,
-//! but works. So contact alone does not show whether a member is lost. A slow member blocks no step, because a restart with other
+//! but works. So contact alone does not show whether a member is lost. A slow member that is ready blocks no step, because a restart with other
 //! resources or on another node is often its remedy.
 
 use annulus_client::admin::PlannedMember;
