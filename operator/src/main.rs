@@ -12,6 +12,7 @@ use annulus_operator::inject::request::{Missing, Rules};
 use annulus_operator::kubernetes::sidecars::VERSION;
 use annulus_operator::operate::{self, Settings};
 use annulus_operator::text::chain;
+use annulus_process::log;
 use annulus_tls::{Pem, ServerTls};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
@@ -192,12 +193,6 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // Reporting a failed write on stderr would fail, too, and panic.
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
-    match arguments.log_format {
-        Format::Text => log.init(),
-        Format::Json => log.json().flatten_event(true).init(),
-    }
     let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
     let metrics_tls = match files.map(|(cert, key)| ServerTls::new(Pem::File(cert), Pem::File(key))).transpose() {
         Ok(tls) => tls,
@@ -206,6 +201,10 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    if let Err(error) = start_log(filter, arguments.log_format) {
+        eprintln!("the log can't be started: {error}");
+        return ExitCode::FAILURE;
+    }
     let namespaces = arguments.namespaces.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
     let namespaces = namespaces.collect::<BTreeSet<_>>();
     let injection = arguments.inject.settings(
@@ -226,13 +225,27 @@ async fn main() -> ExitCode {
         omits_user: arguments.assigned_users,
         injection,
     };
-    match operate::run(settings, shutdown_signal()).await {
+    let code = match operate::run(settings, shutdown_signal()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(error = chain(&error), "the operator is exiting");
             ExitCode::FAILURE
         }
+    };
+    log::flush();
+    code
+}
+
+fn start_log(filter: EnvFilter, format: Format) -> std::io::Result<()> {
+    log::start()?;
+    // Internal errors would bypass the queue.
+    let lines =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| log::Writer).log_internal_errors(false);
+    match format {
+        Format::Text => lines.init(),
+        Format::Json => lines.json().flatten_event(true).init(),
     }
+    Ok(())
 }
 
 /// Waits for SIGTERM (Kubernetes) or SIGINT (Ctrl-C).

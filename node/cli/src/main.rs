@@ -39,6 +39,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use annulus_command::exit::Failure;
+use annulus_process::log;
 use annulus_security::{access, certs, settings};
 
 use args::{Cli, Command};
@@ -51,10 +52,12 @@ fn main() -> ExitCode {
     // clap ends the process itself: 0 for --help and --version, 2 for a usage error, with a suggestion for a typo.
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let codes = cli.command.exit_codes();
-    match run(cli.command) {
+    let code = match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(codes),
-    }
+        Err(failure) => failure.report(codes, log::Writer),
+    };
+    log::flush();
+    code
 }
 
 fn run(command: Command) -> Result<(), Failure> {

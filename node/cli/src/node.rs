@@ -113,6 +113,7 @@ impl Shutdown {
             if !waited_for.load(Ordering::SeqCst) {
                 // Nothing has been served or acknowledged yet, and the data on disk is always consistent.
                 tracing::info!(signal, "signal received during startup: exiting immediately");
+                annulus_process::log::flush();
                 process::exit(0);
             }
             tracing::info!(signal, "shutting down: transferring leadership, then finishing open requests");

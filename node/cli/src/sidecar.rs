@@ -18,6 +18,8 @@ use annulus_types::keyspace::Name;
 use clap::Args;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::registry::Registry;
 use rustix::system::uname;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -180,8 +182,14 @@ async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let (stop, stopped) = watch::channel(false);
+    let (mut registry, etcd_metrics) =
+        (Registry::with_prefix("annulus_sidecar"), etcd.as_ref().map(EtcdSidecar::metrics));
+    annulus_process::log::register(&mut registry);
+    sidecar.set_other_metrics(move |text| {
+        encode_registry(text, &registry).expect("a string accepts all text");
+        etcd_metrics.iter().for_each(|write| write(text));
+    });
     if let Some(etcd) = &etcd {
-        sidecar.set_other_metrics(etcd.metrics());
         tracing::info!(address = %etcd.address(), "serving the keyspace");
     }
     let stop_etcd = || _ = stop.send_replace(true);

@@ -3,13 +3,13 @@
 pub mod backups;
 pub mod integrity;
 pub mod keyspaces;
-mod process;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use annulus_crds::{StorageClusterStatus, auto_grow};
+use annulus_process::metrics::Process;
 use k8s_openapi::jiff::Timestamp;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
@@ -25,7 +25,6 @@ use crate::queue::Key;
 use backups::BackupMetrics;
 use integrity::IntegrityMetrics;
 use keyspaces::KeyspaceMetrics;
-use process::Process;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Cluster {
@@ -138,8 +137,9 @@ impl Default for Metrics {
             integrity: IntegrityMetrics::default(),
         };
         let mut whole = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
-        whole.register_collector(Box::new(Process));
+        whole.register_collector(Box::new(Process::default()));
         let registry = whole.sub_registry_with_prefix("annulus_operator");
+        annulus_process::log::register(registry);
         registry.register("reconciles", "Reconcile rounds", metrics.reconciles.clone());
         registry.register("reconcile_errors", "Reconcile rounds that failed", metrics.errors.clone());
         registry.register("reconcile_duration_seconds", "Duration of reconcile rounds", metrics.duration.clone());

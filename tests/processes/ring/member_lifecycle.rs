@@ -80,7 +80,7 @@ async fn a_replaced_member_cannot_rejoin_with_its_old_volume() {
         store.ready_text(2).await.contains("this member was removed from its store").then_some(())
     })
     .await;
-    assert!(store.log(2).contains("this member was removed from its store"), "the removal must be logged");
+    store.until_logged(2, "this member was removed from its store").await;
     until("the old member deletes its replicas", WAIT_LIMIT, async || {
         (store.replicas(2).await == Some(0)).then_some(())
     })

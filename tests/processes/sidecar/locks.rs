@@ -167,7 +167,8 @@ async fn a_restarted_sidecar_restores_its_locks_and_detects_lost_ones() {
     sidecar.until_healthy().await;
     let refused = of(&sidecar).write("k", "kept", "z").await;
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-not-held"), "no lock is reported as held");
-    assert!(sidecar.log().contains("cannot read the state file"));
+    let is_logged = async || sidecar.log().contains("cannot read the state file").then_some(());
+    until("the damage is logged", Duration::from_secs(20), is_logged).await;
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@
 //! `lock` and `elect` exit with the code of their command, or with 128 + N if signal N terminated it.
 
 use std::fmt::Display;
-use std::io::{self, Write as _};
+use std::io;
 use std::process::ExitCode;
 
 use annulus_api::problem::Kind;
@@ -102,7 +102,7 @@ impl Failure {
     }
 
     /// Prints the message to stderr, and returns the exit code.
-    pub fn report(&self, codes: ExitCodes) -> ExitCode {
+    pub fn report(&self, codes: ExitCodes, mut stderr: impl io::Write) -> ExitCode {
         let code = match self {
             Self::Refused(_) => 1,
             Self::Conflict(_) => codes.conflict_exit_code,
@@ -116,7 +116,7 @@ impl Failure {
             Self::OutputClosed => return ExitCode::SUCCESS,
         };
         // If stderr cannot be written, for example on a full disk, the exit code still reports the failure.
-        let _ = writeln!(io::stderr(), "annulus: {self}");
+        let _ = stderr.write_all(format!("annulus: {self}\n").as_bytes());
         ExitCode::from(code)
     }
 }

@@ -3,6 +3,7 @@
 
 use std::io::{self, IsTerminal};
 
+use annulus_process::log::{self, Writer};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
@@ -17,14 +18,17 @@ pub enum Error {
     Filter(#[from] tracing_subscriber::filter::ParseError),
     #[error("logging is already initialized")]
     Install(#[from] TryInitError),
+    #[error("the log can't be started")]
+    Start(#[from] io::Error),
 }
 
-/// Installs the global logger. Call it once per process.
+/// Installs the global logger. Call it once per process, and [`log::flush`] before the exit.
 pub fn init(log: &Log) -> Result<(), Error> {
     // Any client could fill the log with warnings of rustls. A later directive can enable them.
     let filter = EnvFilter::try_new(format!("rustls=off,{}", log.level))?;
-    let lines = fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
-    // Reporting a failed write on stderr would fail, too, and panic: a full disk with the log on it would end the member.
+    log::start()?;
+    let lines = fmt().with_env_filter(filter).with_writer(|| Writer).with_ansi(io::stderr().is_terminal());
+    // Internal errors would bypass the queue.
     let lines = lines.log_internal_errors(false);
     match log.format {
         LogFormat::Text => lines.finish().try_init()?,

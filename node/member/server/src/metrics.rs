@@ -20,11 +20,14 @@ use annulus_http::ReportedProblems;
 /// Media type of [`Metrics::encode`].
 pub use annulus_http::metrics::CONTENT_TYPE;
 use annulus_http::metrics::{STATUS_CLASSES, latency_histogram, status_class};
+use annulus_process::metrics::Process;
 
 /// The metrics of this process.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
+    /// The metrics without the prefix.
+    process: Registry,
     pub http: HttpMetrics,
     pub txns: TxnMetrics,
     pub watches: WatchMetrics,
@@ -37,7 +40,10 @@ impl Metrics {
         let http = HttpMetrics::new(&mut registry);
         let txns = TxnMetrics::new(&mut registry);
         let watches = WatchMetrics::new(&mut registry);
-        Self { registry: Mutex::new(registry), http, txns, watches }
+        annulus_process::log::register(&mut registry);
+        let mut process = Registry::default();
+        process.register_collector(Box::new(Process::default()));
+        Self { registry: Mutex::new(registry), process, http, txns, watches }
     }
 
     /// Registers additional metrics. Their names get the prefix `annulus_`.
@@ -49,6 +55,7 @@ impl Metrics {
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         let mut written = String::with_capacity(16 * 1024);
+        text::encode_registry(&mut written, &self.process)?;
         text::encode(&mut written, &registry)?;
         Ok(written)
     }

@@ -69,6 +69,7 @@ pub(super) fn handle_damage(data: &Path, on_damage: OnDamage, reason: &str) {
     tracing::error!(reason, "at its next start, this member sets its volume aside and starts empty with a new id");
     let is_recent = |aside: SetAside| aside.found.elapsed().is_ok_and(|age| age < RESTART_PAUSE);
     if on_damage == OnDamage::Repair && !latest(data).is_some_and(is_recent) {
+        annulus_process::log::flush();
         let restart = |program| Command::new(program).args(std::env::args_os().skip(1)).exec();
         let error = std::env::current_exe().map_or_else(|error| error, restart);
         tracing::error!(%error, "this member can't restart by itself; start it again");

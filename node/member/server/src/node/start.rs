@@ -530,5 +530,6 @@ fn lane_failed(data: &Path, on_damage: OnDamage, failure: &LaneFailure) -> ! {
     if lost {
         handle_damage(data, on_damage, &reason);
     }
+    annulus_process::log::flush();
     std::process::exit(70);
 }
