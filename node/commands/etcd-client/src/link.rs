@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_etcd::{Format, Status};
+use annulus_net::names;
 use annulus_tls::Connector;
 use bytes::Bytes;
 use futures_util::stream::poll_fn;
@@ -18,7 +19,6 @@ use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -70,7 +70,7 @@ pub struct Link {
 impl Link {
     pub(crate) async fn open(address: &Authority, tls: Option<&Connector>, pings: Pings) -> Result<Self, Failure> {
         let opening = async {
-            let stream = TcpStream::connect(address.as_str()).await.map_err(|error| error.to_string())?;
+            let stream = names::connect(address.as_str(), pings.timeout).await.map_err(|error| error.to_string())?;
             stream.set_nodelay(true).map_err(|error| error.to_string())?;
             let Some(tls) = tls else { return handshake(stream, pings).await };
             let stream = tls.connect(address.host(), stream).await.map_err(|error| {

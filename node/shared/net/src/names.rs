@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-/// Limit on concurrent lookups. A Tokio runtime has 512 threads for blocking work, and other tasks need some of them.
+/// Limit on concurrent lookups. Each has its own thread, because a hung disk can occupy Tokio's threads for blocking work.
 const MAX_LOOKUPS: usize = 128;
 
 /// The result of a lookup. Several callers get the same error, so it is text.
@@ -115,7 +115,7 @@ impl Names {
             running.insert(address.to_owned(), receiver.clone());
             drop(running);
             let (name, running, look_up) = (address.to_owned(), Arc::clone(&self.running), self.look_up);
-            tokio::task::spawn_blocking(move || {
+            let started = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
                 let found = look_up(&name).map_err(|error| {
                     let (shown, error) = (name.strip_suffix(":0").unwrap_or(&name), error.to_string());
                     let reason = error.strip_prefix("failed to lookup address information: ").unwrap_or(&error);
@@ -126,6 +126,10 @@ impl Names {
                 sender.send_replace(Some(found));
                 drop(permit);
             });
+            if let Err(error) = started {
+                self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
+                return Err(error);
+            }
             break receiver;
         };
         let found = lookup.wait_for(Option::is_some).await.map(|found| found.clone());
@@ -199,6 +203,18 @@ mod tests {
             let ((one, other), ()) = tokio::join!(waiting, open);
             assert!(one.is_ok() && other.is_ok());
             assert_eq!(LOOKUPS.load(Ordering::Relaxed), 1);
+        });
+    }
+
+    #[test]
+    fn a_lookup_needs_no_thread_of_the_blocking_pool() {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            let (_open, wait) = sync_channel::<()>(0);
+            tokio::task::spawn_blocking(move || wait.recv());
+            let names = Names::new(1, |_| Ok(Vec::new()));
+            assert!(timeout(TIMEOUT, names.resolve("pod:1")).await.unwrap().is_ok());
         });
     }
 

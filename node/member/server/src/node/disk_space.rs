@@ -1,11 +1,7 @@
-//! Measures the free disk space and the size of the volume's files. A thread does that, so that no request waits for a disk
-//! that hangs.
+//! Measures the free disk space and the size of the volume's files.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use std::{io, thread};
 
 use crate::router::DiskSpace;
 
@@ -13,34 +9,9 @@ use crate::router::DiskSpace;
 const DEPTH: u32 = 4;
 /// Unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
-const INTERVAL: Duration = Duration::from_millis(250);
-
-/// The latest measurement.
-#[derive(Debug, Clone)]
-pub(super) struct DiskGauge(Arc<Mutex<Option<DiskSpace>>>);
-
-impl DiskGauge {
-    /// Measures the volume now, and then regularly until the gauge is dropped.
-    pub(super) fn start(data: &Path) -> io::Result<Self> {
-        let gauge = Self(Arc::new(Mutex::new(disk_space(data))));
-        let (latest, data) = (Arc::downgrade(&gauge.0), data.to_owned());
-        thread::Builder::new().name("disk-usage".to_owned()).spawn(move || {
-            while let Some(latest) = latest.upgrade() {
-                thread::sleep(INTERVAL);
-                let space = disk_space(&data);
-                *latest.lock().unwrap_or_else(PoisonError::into_inner) = space;
-            }
-        })?;
-        Ok(gauge)
-    }
-
-    pub(super) fn get(&self) -> Option<DiskSpace> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Returns the space on the disk of this directory, or `None` if the system does not report it.
-fn disk_space(data: &Path) -> Option<DiskSpace> {
+pub(super) fn disk_space(data: &Path) -> Option<DiskSpace> {
     let stats = rustix::fs::statvfs(data).ok()?;
     // Like `df`, exclude blocks that are reserved for root.
     let blocks = stats.f_blocks.saturating_sub(stats.f_bfree).saturating_add(stats.f_bavail);

@@ -1,6 +1,5 @@
 //! The damage and the checks of this member, for its status and its metrics.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,6 +11,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::polled::Polled;
 use super::quarantine::{self, SetAside};
 use crate::config::{Config, OnDamage};
 use crate::runtime::{LaneGauges, LaneHealth, Shared};
@@ -23,7 +23,7 @@ const MAX_REASON_CHARS: usize = 400;
 #[derive(Debug, Clone)]
 pub struct IntegrityReader {
     shared: Arc<Shared>,
-    data: PathBuf,
+    set_aside: Polled<Option<SetAside>>,
     on_damage: OnDamage,
     check_interval: Duration,
 }
@@ -31,7 +31,8 @@ pub struct IntegrityReader {
 impl IntegrityReader {
     pub(super) fn new(config: &Config, shared: &Arc<Shared>) -> Self {
         let (shared, data) = (Arc::clone(shared), config.data.clone());
-        Self { shared, data, on_damage: config.on_damage, check_interval: config.check_interval.get() }
+        let set_aside = Polled::start(move || quarantine::latest(&data));
+        Self { shared, set_aside, on_damage: config.on_damage, check_interval: config.check_interval.get() }
     }
 
     /// Returns the part of the member's status.
@@ -60,7 +61,7 @@ impl IntegrityReader {
             damaged: damage.iter().map(|damage| u32::from(!damage.repaired)).sum(),
             damage,
             disputed,
-            quarantine: quarantine::latest(&self.data).map(|SetAside { folder, reason, found }| Quarantine {
+            quarantine: self.set_aside.get().map(|SetAside { folder, reason, found }| Quarantine {
                 folder: folder.display().to_string(),
                 reason: shortened(&reason),
                 found_ms: found.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() * 1000),

@@ -14,6 +14,7 @@ pub mod integrity;
 mod io;
 pub mod membership;
 mod monitor;
+mod polled;
 mod quarantine;
 mod rejoin;
 mod routing;

@@ -42,6 +42,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 
 /// A volume that was set aside.
+#[derive(Debug, Clone)]
 pub(super) struct SetAside {
     pub(super) folder: PathBuf,
     pub(super) reason: String,

@@ -20,7 +20,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::collector::NodeCollector;
-use super::disk_space::DiskGauge;
 use super::integrity::IntegrityReader;
 use super::io::{IoThread, Work, local_runtime};
 use super::membership::{MemberInfo, Membership};
@@ -266,7 +265,7 @@ async fn serve(
     let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED_QUEUE);
     let outputs = LaneOutputs { links: &links, replies: &replies, maps: &map_sender, abandoned: &abandoned_sender };
     let lanes = spawn_lanes(&config, &volume, &shared, clock, &outputs)?;
-    let (info, disk) = (start_measuring(&config, &shared, clock, &outputs)?, Arc::clone(&volume.disk));
+    let (info, disk) = (MemberInfo::start(&config), Arc::clone(&volume.disk));
     let membership =
         Membership::new(volume.disk, volume.identity, info.clone(), Arc::clone(&shared), links.clone(), lanes.clone());
     let lanes: Arc<[LaneHandle]> = lanes.into();
@@ -282,6 +281,7 @@ async fn serve(
         maps: map_sender,
         security: Arc::clone(&security),
     };
+    start_monitor(&peers)?;
     let integrity = IntegrityReader::new(&config, &shared);
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security, integrity };
     let resources = resources(&config, &parts, info)?;
@@ -325,16 +325,9 @@ fn log_start(identity: &Identity, config: &Config) {
     );
 }
 
-/// Starts the threads that measure the speed and the disk space of this member.
-fn start_measuring(
-    config: &Config,
-    shared: &Arc<Shared>,
-    clock: Clock,
-    outputs: &LaneOutputs<'_>,
-) -> Result<MemberInfo, Error> {
-    let (shared, links, replies) = (Arc::clone(shared), outputs.links.clone(), outputs.replies.to_vec());
-    MonitorThread { shared, links, replies, clock }.start().map_err(Error::Thread)?;
-    Ok(MemberInfo::new(config, DiskGauge::start(&config.data).map_err(Error::Thread)?))
+fn start_monitor(peers: &Peers) -> Result<(), Error> {
+    let Peers { shared, links, replies, clock, .. } = peers.clone();
+    MonitorThread { shared, links, replies, clock }.start().map_err(Error::Thread)
 }
 
 /// Starts the tasks that repair the volumes of this member and of others.

@@ -32,8 +32,9 @@ use annulus_storage::{Disk, IdentityFile};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-use super::disk_space::DiskGauge;
+use super::disk_space::disk_space;
 use super::faults;
+use super::polled::Polled;
 use crate::causes::with_causes;
 use crate::config::Config;
 use crate::map_file;
@@ -78,7 +79,7 @@ pub(super) struct MemberInfo {
     client_address: String,
     peer_address: String,
     admin_address: String,
-    disk: DiskGauge,
+    disk: Polled<Option<DiskSpace>>,
 }
 
 impl MemberInfo {
@@ -108,12 +109,14 @@ impl MemberInfo {
         }
     }
 
-    /// Returns the disk space of the volume.
+    /// Returns the last measured disk space of the volume.
     pub(super) fn disk(&self) -> Option<DiskSpace> {
         self.disk.get()
     }
 
-    pub(super) fn new(config: &Config, disk: DiskGauge) -> Self {
+    /// Reads the configuration, and starts to measure the disk space.
+    pub(super) fn start(config: &Config) -> Self {
+        let data = config.data.clone();
         Self {
             name: config.name.clone(),
             zone: config.zone.clone(),
@@ -121,7 +124,7 @@ impl MemberInfo {
             client_address: config.client_advertise.to_string(),
             peer_address: config.peer_advertise.to_string(),
             admin_address: config.admin_advertise.to_string(),
-            disk,
+            disk: Polled::start(move || disk_space(&data)),
         }
     }
 }
