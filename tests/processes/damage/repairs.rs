@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use annulus_harness::{Http, Store, until};
+use annulus_harness::{Http, Store, skip, until};
 
 use super::scene::{
     DATASET, ENVIRONMENT, WAIT_LIMIT, client, command, filled_store, finish, flip_text, integrity, state_file,
@@ -38,6 +38,25 @@ async fn a_check_finds_damage_that_no_client_reads_on_two_members_at_once() {
     let (code, text) = run("check").await;
     assert_eq!(code, Some(0), "{text}");
     assert_eq!(DATASET.lost(&client(&store, &ALL)).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn every_check_reads_all_values_from_the_device() {
+    let store = filled_store(1).await;
+    let counter = |name: &str| {
+        let counters = fs::read_to_string(format!("/proc/{}/io", store.pid(0))).unwrap_or_default();
+        counters.lines().find_map(|line| line.strip_prefix(name)?.parse::<usize>().ok()).unwrap_or(0)
+    };
+    if counter("write_bytes: ") == 0 {
+        return skip("the kernel counts no I/O for the temporary folder");
+    }
+    for _ in 0..2 {
+        let before = counter("read_bytes: ");
+        let (code, text) = finish(command(&store, &[0], store.data(0), "check")).await;
+        assert_eq!(code, Some(0), "{text}");
+        let read_bytes = counter("read_bytes: ") - before;
+        assert!(read_bytes >= DATASET.keys * DATASET.value_bytes, "only {read_bytes} bytes came from the device");
+    }
 }
 
 #[tokio::test]

@@ -177,10 +177,8 @@ impl DiskFile for OpenFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn uncache(&self, bytes: Range<u64>) {
-        let length = std::num::NonZero::new(bytes.end - bytes.start);
-        // If this fails, the cache serves the read, as it would serve a client's.
-        let _ = rustix::fs::fadvise(&self.0, bytes.start, length, rustix::fs::Advice::DontNeed);
+    fn read_device_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        super::direct::read_at(&self.0, offset, buffer)
     }
 
     fn stored_len(&self) -> io::Result<u64> {

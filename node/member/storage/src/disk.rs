@@ -79,8 +79,10 @@ pub trait DiskFile: Debug + Send + Sync {
     fn release(&self, _bytes: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Asks the operating system to read these bytes from the device the next time.
-    fn uncache(&self, _bytes: Range<u64>) {}
+    /// Like [`Self::read_at`], but avoids the cache of the operating system.
+    fn read_device_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, buffer)
+    }
     /// Returns the allocated size, which is less than the length for a sparse file.
     fn stored_len(&self) -> io::Result<u64> {
         self.len()

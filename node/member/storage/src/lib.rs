@@ -25,6 +25,8 @@ mod checksums;
 mod commit;
 #[cfg(test)]
 mod damage_tests;
+#[cfg(target_os = "linux")]
+mod direct;
 mod directory;
 mod disk;
 mod error;

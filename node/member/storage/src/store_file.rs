@@ -208,7 +208,7 @@ impl StoreFile {
     }
 
     fn is_still_unreadable(&self, offset: u64, bytes: usize) -> bool {
-        self.file.read_at(offset, &mut vec![0; bytes]).is_err_and(|error| is_unreadable(&error))
+        self.file.read_device_at(offset, &mut vec![0; bytes]).is_err_and(|error| is_unreadable(&error))
     }
 
     /// Writes and syncs another file. A sync of this one could hide a failure from redb.

@@ -86,12 +86,10 @@ impl Trees<'_> {
 
     fn read(self, link: Link) -> Result<Vec<u8>, BadPage> {
         let Link { offset, bytes, checksum, layout } = link;
-        if self.reads_device {
-            self.file.uncache(offset..offset + bytes);
-        }
         let bytes = usize::try_from(bytes).expect("a verified page fits into memory");
         let mut page = vec![0; bytes];
-        self.file.read_at(offset, &mut page).map_err(|source| BadPage { offset, bytes, source: Some(source) })?;
+        let read = if self.reads_device { DiskFile::read_device_at } else { DiskFile::read_at };
+        read(self.file, offset, &mut page).map_err(|source| BadPage { offset, bytes, source: Some(source) })?;
         let is_expected = Page::parse(&page, layout).and_then(|page| page.checksum()) == Some(checksum);
         if is_expected { Ok(page) } else { Err(BadPage { offset, bytes, source: None }) }
     }

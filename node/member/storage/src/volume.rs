@@ -430,8 +430,8 @@ impl DiskFile for VolumeFile {
         self.file.allocate(len)
     }
 
-    fn uncache(&self, bytes: Range<u64>) {
-        self.file.uncache(bytes);
+    fn read_device_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.file.read_device_at(offset, buffer)
     }
 
     fn release(&self, bytes: Range<u64>) -> io::Result<()> {
