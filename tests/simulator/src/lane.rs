@@ -320,7 +320,7 @@ impl LaneThreads {
                     _ => self.lane.adopt(&map, mine, now)?,
                 }
             }
-            InboxMessage::Evict(evicted) => self.lane.evict(evicted),
+            InboxMessage::Evict(evicted) => self.lane.evict(now, evicted),
         }
         Ok(())
     }

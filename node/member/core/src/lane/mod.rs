@@ -316,9 +316,12 @@ impl<S: State> Lane<S> {
 
     /// While `evicted` is set, transfers all leaderships and accepts no new ones. Call [`Self::take_output`]
     /// afterwards.
-    pub fn evict(&mut self, evicted: bool) {
+    pub fn evict(&mut self, now: Instant, evicted: bool) {
         self.evicted = evicted;
         for replica in self.replicas.iter_mut().flatten() {
+            if evicted {
+                replica.record_clock(now);
+            }
             replica.evict(evicted);
             mark(&mut self.dirty, &mut self.is_dirty, replica.group());
         }

@@ -40,6 +40,7 @@
 //!
 //! A key never expires early. It can outlive its TTL by the time without a leader, plus up to 30 s per leader change.
 //! From format level 2 on, heartbeats also carry the clock, so a new leader that received one does not lose these 30 s.
+//! Before a clean stop of the leader or of its majority, an entry records the clock every 500 ms.
 
 pub mod check;
 pub mod codec;

@@ -68,10 +68,13 @@ impl Replica {
     fn continue_work(&mut self, cx: &mut Context) -> Result<(), Error> {
         let Self { node, records, leadership, .. } = self;
         self.election.accept_pending_transfer(node, records);
+        if node.leads() {
+            records.catch_up_clock(cx.now);
+        }
         // While the disk is behind, the background work of keyspaces continues only with each tick.
         let waits_for_tick = cx.round.is_disk_behind && records.has_keyspace_work();
         if !waits_for_tick && !self.requests.is_paused(cx.now) {
-            self.expiry.propose(node, records, cx.now);
+            self.expiry.propose(node, records, cx.now, false);
         }
         self.reconfiguration.advance(node, records, leadership, cx.now);
         if let Some(Waiting { caller, content: position }) = self.map_leader.advance(cx, node, records, leadership) {
@@ -106,6 +109,9 @@ impl Replica {
             if self.leads() && self.group() != GroupId::MAP {
                 self.requests.begin_leading(&self.node, cx.now);
             }
+        }
+        if self.leader().is_some() {
+            self.records.follow_clock_of_term(cx.now, &self.node);
         }
         if ready.ss().is_some() {
             cx.round.leaders.push(LeaderChange { group: self.group(), leader: self.leader(), term: self.term() });

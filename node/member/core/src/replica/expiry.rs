@@ -11,6 +11,8 @@ use crate::time::Instant;
 /// While any record has an expiry time, the partition clock is logged at least this often. This limits how far a new
 /// leader's clock lags.
 const RECORD_CLOCK_EVERY: Duration = Duration::from_secs(30);
+/// The same while the leader or its majority is about to stop. A restart loses the time since the last entry.
+const RECORD_CLOCK_BEFORE_STOP_EVERY: Duration = Duration::from_millis(500);
 /// Delay between a deadline and the proposal of its `Expire` entry.
 const EXPIRY_SLACK_MS: u64 = 50;
 
@@ -42,7 +44,9 @@ impl Expiry {
     ///
     /// A leader that is new or was paused first proposes `ExtendLeases`, because holders could not renew in the
     /// meantime.
-    pub fn propose(&mut self, node: &mut Node, records: &Records, now: Instant) {
+    ///
+    /// `may_stop`: this leader, or a voter that its majority needs, is probably about to stop.
+    pub fn propose(&mut self, node: &mut Node, records: &Records, now: Instant, may_stop: bool) {
         if !node.leads() || !node.holds_own_term() || self.last_expiry_index > node.applied().index {
             return;
         }
@@ -53,7 +57,8 @@ impl Expiry {
         }
         let clock_ms = records.clock_ms(now);
         let recorded = u128::from(clock_ms.saturating_sub(records.machine().clock_ms()));
-        let is_due = clock_ms >= next.saturating_add(EXPIRY_SLACK_MS) || recorded >= RECORD_CLOCK_EVERY.as_millis();
+        let interval = if may_stop { RECORD_CLOCK_BEFORE_STOP_EVERY } else { RECORD_CLOCK_EVERY };
+        let is_due = clock_ms >= next.saturating_add(EXPIRY_SLACK_MS) || recorded >= interval.as_millis();
         if next == u64::MAX || !(extends || is_due) {
             return;
         }

@@ -38,7 +38,8 @@ impl Replica {
         self.election.forget_silent_leader(node, records, cx.now);
         let is_paused = self.requests.is_paused(cx.now);
         if !is_paused {
-            self.expiry.propose(node, records, cx.now);
+            let may_stop = self.election.is_evicted() || leadership.needs_declining_voter(node, cx.now);
+            self.expiry.propose(node, records, cx.now, may_stop);
         }
         self.requests.tick(cx, node, records);
         leadership.tick(node, cx.now, self.election.is_evicted());
@@ -52,6 +53,13 @@ impl Replica {
         self.watchers.tick(cx, &self.node, &self.records);
         if !self.outgoing_snapshots.is_empty() {
             self.outgoing_snapshots.tick(cx, &mut self.node);
+        }
+    }
+
+    /// Logs the partition clock before an eviction. The next leader may stop, too, before it can do that.
+    pub fn record_clock(&mut self, now: Instant) {
+        if !self.requests.is_paused(now) {
+            self.expiry.propose(&mut self.node, &self.records, now, true);
         }
     }
 

@@ -77,6 +77,7 @@ impl Replica {
             // Adopt the leader's clock even if it is behind the local estimate, so that a fast local clock expires
             // nothing early. Below format level 2, heartbeats carry no clock, and the applied entries provide it. An
             // old estimate would accumulate clock drift.
+            self.records.follow_clock_of_term(now, &self.node);
             self.records.set_clock(now, clock_ms);
         }
         self.election.heartbeat_accepted(&self.node, now, stamp, leader_committed);

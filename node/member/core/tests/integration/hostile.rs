@@ -345,7 +345,7 @@ impl Victim {
             Event::Map(command) => self.change(command),
             Event::MapRequest(operation) => self.request(operation),
             Event::Evict(evicted) => {
-                self.lane.evict(evicted);
+                self.lane.evict(self.now, evicted);
                 Ok(())
             }
             Event::EndRound => self.end_round(),

@@ -46,7 +46,9 @@ use crate::transactions::recoveries::recover_abandoned;
 const MAX_UNCOMMITTED_BYTES: u64 = 16 * 1024 * 1024;
 /// Time for which a stopping member declines leadership. It is longer than any shutdown.
 const SHUTDOWN_EVICTION: Duration = Duration::from_secs(3600);
-/// Time for blocking tasks (file writes, name lookups) to finish at exit.
+/// Maximum time for which a stopping member waits for the heartbeats of its leaders.
+const MAX_STOP_NOTICE: Duration = Duration::from_secs(2);
+/// Time for blocking tasks, such as file writes, to finish at exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// File descriptors that are reserved for the WAL, checkpoints, links and admin connections.
 const RESERVED_FILES: usize = 512;
@@ -305,7 +307,7 @@ async fn serve(
     };
     let stopped = async {
         stop.await;
-        hand_over(&parts.membership, &resources, config.stop_delay.get()).await;
+        hand_over(&parts.membership, &resources, &config).await;
         stopping.send_replace(true);
     };
     tokio::join!(serving, stopped);
@@ -339,7 +341,9 @@ fn start_repairs(config: &Config, router: &Rc<NodeRouter>) {
 }
 
 /// Lets leaders and clients move to other members before the ports close.
-async fn hand_over(membership: &Membership, resources: &Resources, delay: Duration) {
+async fn hand_over(membership: &Membership, resources: &Resources, config: &Config) {
+    // Leaders learn of the stop from the response to a heartbeat. They log their clocks if they are about to lose their majority.
+    let delay = config.stop_delay.get().max((config.election_timeout.get() / 2).min(MAX_STOP_NOTICE));
     membership.stop();
     resources.leave();
     let (left, ()) = tokio::join!(membership.evict(SHUTDOWN_EVICTION), sleep(delay));

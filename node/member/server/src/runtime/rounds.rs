@@ -199,7 +199,7 @@ impl Rounds {
                 self.disk.await_sync(done);
             }
             LaneInput::Adopt(map) => self.lane.adopt(&map, mine, now)?,
-            LaneInput::Evict(evicted) => self.lane.evict(evicted),
+            LaneInput::Evict(evicted) => self.lane.evict(now, evicted),
             LaneInput::Recovery(step, done) => {
                 match step {
                     RecoveryStep::Quiesce => self.lane.quiesce(),

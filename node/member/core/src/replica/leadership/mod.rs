@@ -113,6 +113,13 @@ impl Leadership {
         self.lease.responded_within(now, follower, node.election_timeout())
     }
 
+    /// Returns whether the majority depends on a voter that declines the leadership, as it does before it stops.
+    pub fn needs_declining_voter(&self, node: &Node, now: Instant) -> bool {
+        let stays =
+            |id: &MemberId| *id == node.member() || !self.declining.contains(id) && self.responds(node, now, *id);
+        !self.declining.is_empty() && 2 * node.voters().filter(stays).count() <= node.voters().count()
+    }
+
     /// Returns whether this leader accepts a request that adds `bytes`.
     pub fn has_space(&self, node: &Node, bytes: usize) -> bool {
         self.disks.has_space(node, bytes)

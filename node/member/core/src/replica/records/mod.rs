@@ -35,6 +35,8 @@ pub struct Records {
     backlog: Backlog,
     /// A local time and the partition clock at that time, from the last heartbeat or change of leadership.
     clock: (Instant, u64),
+    /// Term of the leader whose clock this is.
+    clock_term: u64,
     wall_ms: u64,
     /// Whether clients are rejected until the partition has finished a restore.
     awaits_restore: bool,
@@ -69,6 +71,7 @@ impl Records {
             machine: Machine::empty(table),
             backlog: Backlog::default(),
             clock: (now, 0),
+            clock_term: 0,
             wall_ms: 0,
             awaits_restore: false,
             is_recreated,
@@ -222,6 +225,21 @@ impl Records {
     /// Continues the partition clock from this value, or from that of the last applied entry if it is later.
     pub fn set_clock(&mut self, now: Instant, clock_ms: u64) {
         self.clock = (now, clock_ms.max(self.machine.clock_ms()));
+    }
+
+    /// Lets the clock run on from an applied entry that is ahead of it. After a restart, a leader applies such entries only
+    /// after its election, and its clock would pause until it has reached them.
+    pub fn catch_up_clock(&mut self, now: Instant) {
+        let passed = u64::try_from(self.clock_age(now).as_millis()).unwrap_or(u64::MAX);
+        self.clock.1 = self.clock.1.max(self.machine.clock_ms().saturating_sub(passed));
+    }
+
+    /// Notes that the term has a leader. A follower drops its estimate of an earlier leader's clock: a leader that has restarted can
+    /// be behind that estimate, and its deadlines would end early.
+    pub fn follow_clock_of_term(&mut self, now: Instant, node: &Node) {
+        if std::mem::replace(&mut self.clock_term, node.term()) != node.term() && !node.leads() {
+            self.set_clock(now, 0);
+        }
     }
 
     /// Returns the time since the partition clock was set. A leader has led for this time.

@@ -229,8 +229,8 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
         }
         "evict" => {
             let evicted = arguments.need("yes or no")? == "yes";
-            let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
-            lane.evict(evicted);
+            let member = world.members.get_mut(&number).ok_or("it is unknown")?;
+            member.lane.as_mut().ok_or("it is down")?.evict(member.now, evicted);
             world.end_round(number);
         }
         "await-restore" => {
