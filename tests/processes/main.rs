@@ -3,6 +3,7 @@
 //! They use `ANNULUS_BIN`, or else the binary in their target directory.
 
 mod backups;
+mod blocked_log;
 mod damage;
 mod dev;
 mod etcd_watches;

@@ -1,6 +1,7 @@
 //! Runs an `annulus sidecar` process.
 
 use std::fs::{self, File};
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -57,6 +58,11 @@ impl Sidecar {
     /// Starts the process without waiting for it.
     pub fn start(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("open the log file");
+        self.start_with_log(log.into());
+    }
+
+    /// Like [`Sidecar::start`], with this file or pipe as standard error.
+    pub fn start_with_log(&mut self, log: OwnedFd) {
         let child = annulus()
             .arg("sidecar")
             .args(["--listen", &self.address(), "--status-listen", &self.status_address()])

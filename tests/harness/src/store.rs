@@ -2,6 +2,7 @@
 //! role of the operator and uses the admin API over plain HTTP.
 
 use std::fs::{self, File};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -259,9 +260,14 @@ impl Store {
 
     /// Starts a node without waiting for it.
     pub fn start(&mut self, index: usize) {
+        let log = File::options().append(true).create(true).open(&self.nodes[index].log).expect("open the log file");
+        self.start_with_log(index, log.into());
+    }
+
+    /// Like [`Store::start`], with this file or pipe as standard output and standard error.
+    pub fn start_with_log(&mut self, index: usize, log: OwnedFd) {
         let node = &mut self.nodes[index];
         assert!(node.process.is_none(), "the process is already running");
-        let log = File::options().append(true).create(true).open(&node.log).expect("open the log file");
         let mut command = node.program.as_deref().map_or_else(annulus, Command::new);
         if let Some(cgroup) = self.cgroups.get(index) {
             command = cgroup.command(&command);
