@@ -1,6 +1,7 @@
 """Runs a scenario with all clients at the same time, each in its own thread and with its own keys."""
 
 import functools
+import subprocess
 import threading
 import unittest
 import uuid
@@ -11,8 +12,8 @@ from typing import Any, ClassVar, TypeVar
 
 from drivers import Driver, selected_clients
 from handles import LONG_MS, Client
-from local_store import Member, Store
-from tcp_proxy import Proxy
+from local_store import Member, Store, environment, send, store_program
+from tcp_proxy import Port, Proxy
 from waiting import in_background, until
 
 T = TypeVar("T")
@@ -100,6 +101,14 @@ class Scenarios(unittest.TestCase):
     def setUp(self) -> None:
         self.store.run_members()
         self.store.reconnect()
+
+    def start_sidecar(self) -> Port:
+        port = self.enterContext(closing(Port()))
+        command = [str(store_program()), "sidecar", "--listen", port.address, "--endpoint", ",".join(self.store.endpoints)]
+        process = self.enterContext(subprocess.Popen(command, env=environment({}), stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        self.addCleanup(process.kill)
+        until("the sidecar responds", lambda: send(port, "GET", "/v1/kv/absent"))
+        return port
 
 
 S = TypeVar("S", bound=Scenarios)

@@ -1,12 +1,15 @@
-"""A proxy that records traffic and injects faults. It passes bytes on without parsing them, so it works with HTTP/1.1 and HTTP/2."""
+"""A proxy that records traffic and injects faults. Only the fault `unready` parses requests, and needs HTTP/1.1."""
 
+import re
 import socket
 import threading
 from base64 import b64encode
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Literal
 
 HOST = "127.0.0.1"
+NOT_READY = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
 
 class Port:
@@ -32,6 +35,8 @@ class Faults:
     # A connection drops its responses after this many bytes.
     response_bytes: int | None = None
     closes_at_limit: bool = False
+    # The server responds only to `/healthz` and `/v1/ring`. `/readyz` gets a 503, and other requests hang or get one, too.
+    unready: Literal["hangs", "rejects"] | None = None
 
 
 class Connection:
@@ -40,6 +45,7 @@ class Connection:
     def __init__(self, client: socket.socket, server: socket.socket, faults: Faults) -> None:
         self.requests, self.responses = bytearray(), bytearray()
         self.drops_responses = False
+        self._path, self._drops_requests = b"", False
         self._client, self._server, self._faults = client, server, faults
 
     def has_sent(self, text: str) -> bool:
@@ -65,12 +71,21 @@ class Connection:
                 self.requests += data
                 if any(map(self.has_sent, self._faults.drop_responses_to)):
                     self.drops_responses = True
-                self._server.sendall(data)
+                if line := re.match(rb"[A-Z]+ (/[^ ?]*)\S* HTTP/1.1\r\n", data):
+                    self._path = line[1]
+                    self._drops_requests = self._is_unserved()
+                    if self._drops_requests and (self._path == b"/readyz" or self._faults.unready == "rejects"):
+                        self._client.sendall(NOT_READY)
+                if not self._drops_requests:
+                    self._server.sendall(data)
+
+    def _is_unserved(self) -> bool:
+        return self._faults.unready is not None and self._path not in (b"/healthz", b"/v1/ring")
 
     def _pass_responses(self) -> None:
         with suppress(OSError):
             while data := self._server.recv(65536):
-                if self.drops_responses:
+                if self.drops_responses or self._is_unserved():
                     continue
                 limit = self._faults.response_bytes
                 passed = data if limit is None else data[: max(0, limit - len(self.responses))]

@@ -15,6 +15,7 @@ use crate::connection::Failure;
 use crate::directory::{Directory, Table, Target};
 use crate::error::Error;
 use crate::missing_leader;
+use crate::readiness::is_suspicious;
 use crate::response_memory::ResponseMemory;
 use crate::transport::{Message, Reply, Transport};
 use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
@@ -276,8 +277,23 @@ impl Call<'_> {
         if let Some(age) = age.filter(|_| self.message.headers.contains_key(IDEMPOTENCY_KEY)) {
             add_age(message.to_mut(), age);
         }
-        let frozen = directory.frozen(table, to, self.max_attempts > 1);
-        transport.send_with(to, &message, Some(&table.cluster), deadline, frozen, &self.response_memory).await
+        let may_retry = self.max_attempts > 1;
+        // An unready member, such as one that stops, may still report an outcome that no retry could find out. A wait for a lock
+        // has an idempotency key, and its caller repeats it.
+        let needs_response =
+            matches!(self.safety, Safety::Once | Safety::Guarded) && !message.headers.contains_key(IDEMPOTENCY_KEY);
+        let failed = async {
+            tokio::select! {
+                () = directory.frozen(table, to, may_retry) => {}
+                () = directory.unready(table, to, may_retry && !needs_response) => {}
+            }
+        };
+        let sent =
+            transport.send_with(to, &message, Some(&table.cluster), deadline, failed, &self.response_memory).await;
+        if is_suspicious(&message, &sent) {
+            directory.suspect(table, to);
+        }
+        sent
     }
 
     /// Refreshes the ring after a member failed to respond, so that the next attempt can use another member.

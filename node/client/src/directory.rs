@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::fetch::{Failures, Fetched, NoRing, fetch};
 use crate::liveness::Liveness;
 use crate::reach::Reach;
+use crate::readiness::Readiness;
 use crate::ring::Ring;
 use crate::transport::Transport;
 use crate::verdict::MAX_TLS_ROUNDS;
@@ -78,6 +79,7 @@ pub(crate) struct Directory {
     epoch_source: Mutex<Option<Authority>>,
     pub(crate) reach: Reach,
     liveness: Liveness,
+    readiness: Readiness,
     turn: AtomicUsize,
     /// Number of attempts other than the first of each call.
     retries: AtomicU64,
@@ -104,6 +106,7 @@ impl Directory {
         let reach = Reach::default();
         Self {
             liveness: Liveness::new(transport.clone(), reach.clone()),
+            readiness: Readiness::new(transport.clone(), reach.clone()),
             transport,
             seeds,
             sidecar: OnceLock::new(),
@@ -312,13 +315,30 @@ impl Directory {
 
     /// Waits until the member at `address` is found to be frozen while another one responds. Without `may_leave`, waits forever.
     pub(crate) async fn frozen(&self, table: &Table, address: &Authority, may_leave: bool) {
-        let may_leave = may_leave && !self.uses_sidecar();
         self.liveness.frozen(address, || if may_leave { self.witnesses(table, address) } else { Vec::new() }).await;
+    }
+
+    /// Waits until the member at `address` is found to be unready while another one is ready. Without `may_leave`, waits forever,
+    /// and only later calls avoid the member.
+    pub(crate) async fn unready(&self, table: &Table, address: &Authority, may_leave: bool) {
+        self.readiness.unready(address, || self.witnesses(table, address)).await;
+        if !may_leave {
+            std::future::pending().await
+        }
+    }
+
+    /// Checks in the background whether a member that has failed a request can serve.
+    pub(crate) fn suspect(&self, table: &Table, address: &Authority) {
+        self.readiness.suspect(address, self.witnesses(table, address));
     }
 
     /// Returns some addresses other than `suspect`. Endpoints come first, because the client may reach nothing else.
     fn witnesses(&self, table: &Table, suspect: &Authority) -> Vec<Authority> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        if self.uses_sidecar() {
+            return Vec::new();
+        }
+        // Advancing `self.turn` could send each retry to the same member.
+        let turn = usize::from(rand::random::<u16>());
         let seeds = rotated(&self.seeds, turn).take(MAX_WITNESSES / 2);
         let mut seen = HashSet::from([suspect]);
         let others = seeds.chain(candidates(table, Target::AnyMember, turn)).filter(|other| seen.insert(other));

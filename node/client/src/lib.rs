@@ -75,6 +75,7 @@ pub mod node;
 mod options;
 mod problem;
 mod reach;
+mod readiness;
 pub mod recovery;
 mod rejection;
 mod reports;

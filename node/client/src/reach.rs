@@ -52,6 +52,8 @@ struct State {
     failures: u32,
     /// The address is tried last until this time.
     down_until: Option<Instant>,
+    /// The same for a member that can't serve. Its responses don't end this time.
+    unready_until: Option<Instant>,
 }
 
 impl Reach {
@@ -76,6 +78,15 @@ impl Reach {
     /// Makes calls try an address last for this time.
     pub(crate) fn keep_down(&self, address: &Authority, time: Duration) {
         self.addresses().entry(address.clone()).or_default().down_until = Some(Instant::now() + time);
+    }
+
+    /// Makes calls try an address last for this time, although it responds. `None` ends that.
+    pub(crate) fn set_unready(&self, address: &Authority, time: Option<Duration>) {
+        self.addresses().entry(address.clone()).or_default().unready_until = time.map(|time| Instant::now() + time);
+    }
+
+    pub(crate) fn is_unready(&self, address: &Authority) -> bool {
+        self.addresses().get(address).is_some_and(|state| state.unready_until > Some(Instant::now()))
     }
 
     /// Records that an address responded.
@@ -107,7 +118,7 @@ impl Reach {
             if must_respond && !state.responds {
                 continue;
             }
-            if state.down_until.is_none_or(|until| until <= now) {
+            if state.down_until.max(state.unready_until).is_none_or(|until| until <= now) {
                 return Some((address, state.responds));
             }
             first.get_or_insert((address, state.responds));

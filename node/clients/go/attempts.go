@@ -56,6 +56,7 @@ func (a *attempts) record(ctx context.Context, op *operation, answer *response, 
 	default:
 		a.sender.learn(a.target.address, op.key, answer)
 	}
+	a.sender.probeAfter(a.target.address, answer)
 	verdict, reason := op.judge(answer, err)
 	a.hasReached = a.hasReached || verdict != unsent
 	if verdict == done || verdict == refused {
@@ -77,6 +78,7 @@ func (a *attempts) recordLoss(ctx context.Context, op *operation, lost *lostRequ
 		// Otherwise calls with short deadlines would never leave a frozen member.
 		if a.sender.session.current().Err() == nil && a.servers.hasAlternative(a.target.address) {
 			a.sender.checkHealth(a.target.address)
+			a.sender.suspect(a.target.address)
 		}
 	case op.wait >= askAgain && lost.reason == errNoResponse && lost.sent:
 		// The client has ended a long wait in order to repeat it.

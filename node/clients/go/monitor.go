@@ -26,7 +26,7 @@ var (
 	errFrozen     = errors.New("no response in time, not even to a health check")
 )
 
-// monitor abandons a request if it is silent for too long, or if its member is frozen and there is another address.
+// monitor abandons a request if it is silent for too long, or if its member is frozen or unready and there is another address.
 type monitor struct {
 	// ctx is the context of the request.
 	ctx     context.Context
@@ -44,8 +44,9 @@ func (s *sender) startMonitor(ctx context.Context, op *operation, address string
 	m.progress.Store(int64(awake()))
 	running, stop := context.WithCancel(m.ctx)
 	isFrozen := func() bool { return !op.isBackground && limit > frozenAfter && s.isFrozen(running, op, address) }
+	isUnready := func() bool { return !op.isBackground && s.suspect(address) }
 	timer := time.AfterFunc(min(limit, checkInterval), func() {
-		if cause := m.awaitFailure(running, limit, isFrozen); running.Err() == nil {
+		if cause := m.awaitFailure(running, limit, isFrozen, isUnready); running.Err() == nil {
 			m.abandon(cause)
 		}
 	})
@@ -57,11 +58,14 @@ func (s *sender) startMonitor(ctx context.Context, op *operation, address string
 }
 
 // awaitFailure returns the reason to abandon the request, or the error of the context.
-func (m *monitor) awaitFailure(ctx context.Context, limit time.Duration, isFrozen func() bool) error {
+func (m *monitor) awaitFailure(ctx context.Context, limit time.Duration, isFrozen, isUnready func() bool) error {
 	for {
 		silence := m.silence()
 		if silence >= limit {
 			return errNoResponse
+		}
+		if silence >= checkInterval && isUnready() {
+			return errUnready
 		}
 		// Bytes that arrive during the health check also prove that the member is alive.
 		if silence >= checkInterval && isFrozen() && m.silence() >= silence {

@@ -34,6 +34,7 @@ type addressState struct {
 	responded, silentUntil time.Time
 	// check is closed at the end of the health check in progress. It is nil if there is none.
 	check chan struct{}
+	readiness
 }
 
 // rank orders addresses by their last request. A lower rank is better.
@@ -61,6 +62,8 @@ func (s *servers) state(address string) *addressState {
 // rank needs the mutex.
 func (s *servers) rank(address string) rank {
 	switch state := s.state(address); {
+	case state.isUnready:
+		return rankSilent
 	case !state.hasFailed:
 		return rankHealthy
 	case time.Now().Before(state.silentUntil):

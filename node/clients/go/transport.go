@@ -143,7 +143,7 @@ func explained(ctx context.Context, err error, sent bool) *lostRequest {
 	lost := &lostRequest{sent: sent, reason: err}
 	var network net.Error
 	switch cause := context.Cause(ctx); {
-	case cause == errNoResponse || cause == errFrozen:
+	case cause == errNoResponse || cause == errFrozen || cause == errUnready:
 		lost.isSilent, lost.reason = true, cause
 	case ctx.Err() == context.DeadlineExceeded || errors.As(err, &network) && network.Timeout():
 		lost.isSilent, lost.reason = true, errNoResponse

@@ -53,6 +53,16 @@ async fn stdout_contains_only_the_raw_value() {
 }
 
 #[tokio::test]
+async fn get_leaves_a_leader_that_is_not_ready() {
+    let (sick, other) = (Fake::start(vec![answer(503); 100]).await, Fake::start([versioned(200, 7)]).await);
+    for fake in [&sick, &other] {
+        fake.set_ring(ring(CLUSTER, 1, &[&sick.address, &other.address], 0));
+    }
+    sick.set_readiness(503);
+    assert_eq!(run(&sick.address, &["get", "k", "-v"]).await, (0, String::new(), "version 7\n".into()));
+}
+
+#[tokio::test]
 async fn a_truncated_long_value_is_read_again() {
     const BYTES: usize = 200_000;
     let cut = Arc::new(Notify::new());

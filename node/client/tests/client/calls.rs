@@ -55,6 +55,27 @@ async fn plain_put_with_an_unknown_outcome_is_not_retried() {
 }
 
 #[tokio::test]
+async fn a_read_leaves_an_unready_member_and_a_plain_put_waits_for_it() {
+    let (sick, other) = (Fake::start([Turn::Hang, Turn::Hang]).await, Fake::start([versioned(200, 7)]).await);
+    for fake in [&sick, &other] {
+        fake.set_ring(ring(CLUSTER, 1, &[&sick.address, &other.address], 0));
+    }
+    let client = Client::builder([&sick.address]).deadline(Duration::from_secs(240)).build().unwrap();
+    let reading = async {
+        while sick.seen().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        sick.set_readiness(503);
+        client.get("k").await.unwrap()
+    };
+    tokio::select! {
+        biased;
+        written = client.put("k", "v") => panic!("the put has ended: {written:?}"),
+        read = timeout(Duration::from_secs(30), reading) => assert_eq!(read.unwrap().unwrap().version, Version(7)),
+    }
+}
+
+#[tokio::test]
 async fn hanging_put_times_out_with_an_unknown_outcome() {
     let options = PutOptions { deadline: Some(Duration::from_millis(50)), ..PutOptions::default() };
     assert_eq!(put(options, vec![Turn::Hang]).await, (Err("outcome-unknown"), 1));

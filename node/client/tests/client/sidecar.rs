@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use annulus_client::Client;
 use annulus_client::sidecar::{Config, MIN_MEMORY, Sidecar};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
@@ -144,4 +144,19 @@ async fn oversized_value_is_rejected_with_the_limit_of_the_store() {
     let sidecar = self::sidecar(&fake).await;
     let answer = send(sidecar, put).await;
     assert!(answer.starts_with("HTTP/1.1 413") && answer.contains("\"limit\":700000"), "{answer}");
+}
+
+#[tokio::test]
+async fn renewals_leave_an_unready_member_that_fails_them_with_the_status_200() {
+    let script = |result: Value| vec![Turn::Json(200, json!({"locks": [result]})); 1000];
+    let sick = Fake::start(script(json!({"name": "a", "token": 7, "problem": {"status": 503}}))).await;
+    let other = Fake::start(script(json!({"name": "a", "token": 7, "valid_ms": 1000}))).await;
+    sick.set_ring(ring(CLUSTER, 1, &[&sick.address, &other.address], 0));
+    sick.set_readiness(503);
+    let (sidecar, mut successes) = (sidecar(&sick).await, 0);
+    let request = "POST /v1/renewals HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}";
+    while successes < 10 {
+        successes = if send(sidecar, request).await.contains("valid_ms") { successes + 1 } else { 0 };
+        assert!(sick.seen().len() < 500, "the member is still used");
+    }
 }

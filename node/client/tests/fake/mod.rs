@@ -94,6 +94,8 @@ struct Shared {
     /// If set, `/v1/ring` returns this instead of the ring.
     refusal: Option<Turn>,
     ring_requests: usize,
+    /// The status of `/readyz`.
+    readiness: Option<u16>,
     /// Successive responses of `/admin/v1/plan`. The last one repeats. If empty, the script is used.
     plans: VecDeque<serde_json::Value>,
     /// The same for `/admin/v1/status`.
@@ -119,6 +121,7 @@ impl Fake {
             ring: ring(CLUSTER, 1, &[&address], 0),
             refusal: None,
             ring_requests: 0,
+            readiness: None,
             plans: VecDeque::new(),
             statuses: VecDeque::new(),
         }));
@@ -129,6 +132,11 @@ impl Fake {
     /// Replaces the ring.
     pub(crate) fn set_ring(&self, ring: String) {
         self.shared.lock().unwrap().ring = ring;
+    }
+
+    /// Sets the status of `/readyz`.
+    pub(crate) fn set_readiness(&self, status: u16) {
+        self.shared.lock().unwrap().readiness = Some(status);
     }
 
     /// Sets an error response for all further requests for the ring.
@@ -230,6 +238,11 @@ async fn respond(shared: Arc<Mutex<Shared>>, request: Request<Incoming>) -> Resu
         shared.ring_requests += usize::from(is_ring);
         if is_ring && shared.refusal.is_none() {
             return Ok(Response::new(whole(shared.ring.clone())));
+        }
+        // The background probes of a client must not take turns. Those of `annulus status` do, and start with `/healthz`.
+        let is_scripted = shared.readiness.is_none() && shared.seen.iter().any(|seen| seen.path == "/healthz");
+        if parts.uri.path() == "/readyz" && !is_scripted {
+            return Ok(Response::builder().status(shared.readiness.unwrap_or(200)).body(whole("")).unwrap());
         }
         let bodies = match parts.uri.path() {
             "/admin/v1/plan" => &mut shared.plans,

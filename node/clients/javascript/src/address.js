@@ -28,6 +28,10 @@ export class Address {
   /** Earliest time of the next check. */
   checkAt = 0;
   isChecking = false;
+  /** Whether the member cannot serve, while another one can. */
+  isUnready = false;
+  /** Earliest time of the next readiness probe. */
+  probeAt = 0;
 
   /**
    * @param {string} name A host name or an IP address, as in a URL.

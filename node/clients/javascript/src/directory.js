@@ -10,7 +10,7 @@ import { parseAddress } from './address.js';
 /** @typedef {import('./address.js').Address} Address */
 /** @typedef {import('./ring.js').Ring} Ring */
 
-/** A call uses an address that is down only after this number of failures at each address that is up. */
+/** A call uses an address that is down or unready only after this number of failures at each address that is up. */
 const FAILURES_BEFORE_DOWN_ADDRESS = 3;
 
 /** The addresses of one store. */
@@ -50,7 +50,7 @@ export class Directory {
   choose(key, failures) {
     const holders = key && this.#ring ? this.#ring.holders(key).flatMap((id) => this.#members.get(id) ?? []) : [];
     /** @param {Address} address */
-    const cost = (address) => (failures.get(address) ?? 0) + (address.isUp ? 0 : FAILURES_BEFORE_DOWN_ADDRESS);
+    const cost = (address) => (failures.get(address) ?? 0) + (address.isUp && !address.isUnready ? 0 : FAILURES_BEFORE_DOWN_ADDRESS);
     const candidates = [...holders, ...this.addresses].filter(({ isProven }) => isProven);
     return candidates.reduce((best, address) => (cost(address) < cost(best) ? address : best));
   }

@@ -22,6 +22,7 @@ export class Health {
   #directory;
   #discovery;
   #transport;
+  #readiness;
   /**
    * The last check of each address. `endedAt` is infinite while it runs.
    * @type {WeakMap<Address, { isFrozen: Promise<boolean>, endedAt: number }>}
@@ -32,15 +33,17 @@ export class Health {
    * @param {import('./directory.js').Directory} directory
    * @param {import('./discovery.js').Discovery} discovery
    * @param {import('./transport.js').Transport} transport
+   * @param {import('./readiness.js').Readiness} readiness
    */
-  constructor(directory, discovery, transport) {
+  constructor(directory, discovery, transport, readiness) {
     this.#directory = directory;
     this.#discovery = discovery;
     this.#transport = transport;
+    this.#readiness = readiness;
   }
 
   /**
-   * Calls `abandon` if the member is frozen and another address is up. Returns a function that ends the monitoring.
+   * Calls `abandon` if the member is frozen or unready, and another address is up. Returns a function that ends the monitoring.
    * @param {Address} address
    * @param {() => void} abandon
    */
@@ -48,9 +51,10 @@ export class Health {
     let isOver = false;
     const check = async () => {
       this.#discovery.checkAddresses();
+      void this.#readiness.probe(address);
       const isFrozen = await this.check(address);
       if (isOver) return;
-      if (isFrozen && this.#directory.hasAlternative(address)) abandon();
+      if ((isFrozen || address.isUnready) && this.#directory.hasAlternative(address)) abandon();
       else cancel = onTimeout(SILENCE_MS, check);
     };
     let cancel = onTimeout(SILENCE_MS, check);

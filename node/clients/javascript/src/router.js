@@ -6,6 +6,7 @@ import { Directory } from './directory.js';
 import { Discovery } from './discovery.js';
 import { AccessDenied } from './errors.js';
 import { Health } from './health.js';
+import { Readiness } from './readiness.js';
 import { refusal } from './responses.js';
 import { FailedAttempt } from './retry.js';
 import { NoResponse, Transport } from './transport.js';
@@ -22,6 +23,7 @@ export class Router {
   #directory;
   #discovery;
   #health;
+  #readiness;
 
   /**
    * @param {Address[]} endpoints
@@ -32,7 +34,8 @@ export class Router {
     this.#transport = new Transport(credentials);
     this.#directory = new Directory(endpoints);
     this.#discovery = new Discovery(this.#directory, this.#transport, discover);
-    this.#health = new Health(this.#directory, this.#discovery, this.#transport);
+    this.#readiness = new Readiness(this.#directory, this.#transport);
+    this.#health = new Health(this.#directory, this.#discovery, this.#transport, this.#readiness);
   }
 
   /**
@@ -41,6 +44,7 @@ export class Router {
    */
   choose({ request, failures }) {
     this.#discovery.checkAddresses();
+    this.#readiness.probeUnready();
     return this.#directory.choose(request.key, failures);
   }
 
@@ -72,6 +76,8 @@ export class Router {
       throw new FailedAttempt(`the address now leads to another store or server (HTTP status ${response.status})`);
     }
     if (!address.isEndpoint) this.#checkDenial(address, response);
+    // Without a ring, calls leave an address after one failure anyway.
+    if (this.#directory.ring && [503, 504].includes(response.status)) void this.#readiness.probe(address);
     const leader = response.headers['annulus-leader'];
     if (key && leader) this.#directory.ring?.setLeader(key, String(leader));
     return response;
@@ -93,7 +99,7 @@ export class Router {
       const { isSent, isRejected } = error;
       if (!signal.aborted) throw this.#noteFailure(address, error, began);
       // A program whose deadlines end each attempt before its first check must also leave a frozen member.
-      if (!this.#discovery.isClosed) void this.#health.check(address);
+      if (!this.#discovery.isClosed) void Promise.all([this.#health.check(address), this.#readiness.probe(address)]);
       throw new FailedAttempt('the member does not respond', { isSent, isRejected, isUnknown: isSent });
     } finally {
       endMonitoring();

@@ -24,6 +24,10 @@ export declare class Address {
     /** Earliest time of the next check. */
     checkAt: number;
     isChecking: boolean;
+    /** Whether the member cannot serve, while another one can. */
+    isUnready: boolean;
+    /** Earliest time of the next readiness probe. */
+    probeAt: number;
     /**
      * @param {string} name A host name or an IP address, as in a URL.
      * @param {number} port

@@ -12,10 +12,11 @@ export declare class Health {
      * @param {import('./directory.js').Directory} directory
      * @param {import('./discovery.js').Discovery} discovery
      * @param {import('./transport.js').Transport} transport
+     * @param {import('./readiness.js').Readiness} readiness
      */
-    constructor(directory: import('./directory.js').Directory, discovery: import('./discovery.js').Discovery, transport: import('./transport.js').Transport);
+    constructor(directory: import('./directory.js').Directory, discovery: import('./discovery.js').Discovery, transport: import('./transport.js').Transport, readiness: import('./readiness.js').Readiness);
     /**
-     * Calls `abandon` if the member is frozen and another address is up. Returns a function that ends the monitoring.
+     * Calls `abandon` if the member is frozen or unready, and another address is up. Returns a function that ends the monitoring.
      * @param {Address} address
      * @param {() => void} abandon
      */

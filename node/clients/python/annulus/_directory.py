@@ -33,6 +33,8 @@ CONFIRM_AFTER = 5.0
 """The preferred endpoint is checked after this many seconds without a request, because it may lead to another store by now."""
 AVOID_FOR = 2.0
 """A member that has reported a failure is tried last for this many seconds."""
+PROBE_PAUSE = 0.5
+"""Seconds between two probes of the readiness of a member."""
 FETCH_PAUSE = 1.0
 LONGEST_FETCH_PAUSE = 30.0
 
@@ -57,6 +59,9 @@ class _Health:
     responded: float = -math.inf
     prove_at: float = -math.inf
     avoided_until: float = -math.inf
+    is_unready: bool = False
+    """Whether the last probe has found that the member can't serve, and that another one can."""
+    probed: float = -math.inf
 
 
 class Directory:
@@ -81,7 +86,7 @@ class Directory:
         known = dict.fromkeys([*(ring.holders(key) if key else []), *given, *ring.members.values()])
         up = sorted((each for each in known if self._health[each].is_up), key=lambda each: self._health[each].avoided_until > now)
         untested = [each for each in given if not self._health[each].is_up and not self._health[each].failures]
-        return up + untested or given
+        return [each for each in up + untested if not self.is_unready(each)] or up + untested or given
 
     def preferred(self) -> Endpoint:
         """Returns the given endpoint that is used until it fails."""
@@ -100,6 +105,28 @@ class Directory:
     def responded(self, endpoint: Endpoint) -> float:
         """Returns the time of the last response from an address."""
         return self._health[endpoint].responded
+
+    def has_members(self) -> bool:
+        """Returns whether the client routes by a ring."""
+        ring = self._ring
+        return ring is not None and bool(ring.members)
+
+    def is_unready(self, endpoint: Endpoint) -> bool:
+        """Returns whether a member can't serve, while another one can."""
+        return self._health[endpoint].is_unready
+
+    def unready(self) -> list[Endpoint]:
+        """Returns the addresses that calls avoid until a probe has another result."""
+        return [each for each, health in self._health.copy().items() if health.is_unready and self.knows(each)]
+
+    def is_probe_due(self, endpoint: Endpoint, now: float) -> bool:
+        """Returns whether the last probe of the readiness is outdated."""
+        return now - self._health[endpoint].probed >= PROBE_PAUSE
+
+    def note_probe(self, endpoint: Endpoint, now: float, *, is_unready: bool) -> None:
+        """Records the result of a probe of the readiness."""
+        health = self._health[endpoint]
+        health.is_unready, health.probed = is_unready, now
 
     def note_alive(self, endpoint: Endpoint, now: float) -> None:
         """Records a response of any kind."""

@@ -5,6 +5,7 @@
 | `GET /v1/ring`     | a response has a newer epoch, or a member has failed       | the members and leaders              |
 | `HEAD /v1/ring`    | an address is new, or is down                              | the proof that it leads to the store |
 | `GET /healthz`     | an attempt has had no response, and there is another route | to detect a frozen member            |
+| `GET /readyz`      | the same, or after a 503 or 504                            | to detect a member that can't serve  |
 
 Only attempts start this work, so an idle client does nothing. No call waits for it, or fails because of it.
 """
@@ -75,8 +76,12 @@ class Members:
             self.directory.note_response(route, key, response)
             if response.status >= 500 or response.status == 429:
                 self.directory.note_busy(to, time.monotonic())
+            if response.status in (503, 504) and self.directory.has_members():
+                self.probe(to)
             return response
         finally:
+            for endpoint in self.directory.unready():
+                self.probe(endpoint)
             self.maintain()
 
     def note_down(self, endpoint: Endpoint) -> None:
@@ -99,6 +104,17 @@ class Members:
     def check(self, endpoint: Endpoint) -> None:
         """Starts a health check, unless one is running."""
         self._start(("health", endpoint), functools.partial(self._check, endpoint))
+
+    def probe(self, endpoint: Endpoint) -> None:
+        """Starts to find out whether a member can serve, unless that is known or there is no other route."""
+        now = time.monotonic()
+        if not self.directory.is_probe_due(endpoint, now):
+            return
+        others = [each for each in self.directory.candidates(None, now) if each != endpoint]
+        if others:
+            self._start(("readiness", endpoint), functools.partial(self._probe, endpoint, others[:COMPARED_ADDRESSES]))
+        else:
+            self.directory.note_probe(endpoint, now, is_unready=False)
 
     async def _exchange(self, to: Endpoint, message: Message, limit: Limit, send: Send) -> tuple[Route, Response]:
         route = self.directory.route(to)
@@ -170,13 +186,26 @@ class Members:
         else:
             self.directory.note_alive(endpoint, time.monotonic())
 
+    async def _probe(self, endpoint: Endpoint, others: list[Endpoint]) -> None:
+        is_unready = False
+        if await self._readiness(endpoint) == 503:
+            for other in others:
+                is_unready = is_unready or await self._readiness(other) == 200
+        self.directory.note_probe(endpoint, time.monotonic(), is_unready=is_unready)
+
+    async def _readiness(self, endpoint: Endpoint) -> int | None:
+        try:
+            return (await self._transport.send(endpoint, Message("GET", "/readyz", {}), self._limit())).status
+        except (NotSent, ResponseLost):
+            return None
+
     def _limit(self) -> Limit:
         now = time.monotonic()
         return Limit(now + BACKGROUND_TIMEOUT, self._stop, latest=now + LONGEST_DOWNLOAD)
 
 
 class _Supervisor:
-    """Ends an attempt whose member is frozen. If no other address responds either, the line is slow, and the attempt continues."""
+    """Ends an attempt whose member is frozen or can't serve. If no other address is better, the attempt continues."""
 
     def __init__(self, members: Members, endpoint: Endpoint, *, is_long_wait: bool) -> None:
         self._members = members
@@ -187,6 +216,10 @@ class _Supervisor:
 
     def __call__(self, progressed: float) -> float:
         directory, now = self._members.directory, time.monotonic()
+        if now - progressed >= SUSPECT_AFTER:
+            self._members.probe(self._endpoint)
+            if directory.is_unready(self._endpoint):
+                raise Broken("the member is not ready")
         heard = max(progressed, directory.responded(self._endpoint))
         if now - heard < SUSPECT_AFTER:
             return heard + SUSPECT_AFTER - now

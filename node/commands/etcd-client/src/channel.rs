@@ -4,10 +4,14 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use annulus_tls::Connector;
+use http::StatusCode;
 use http::uri::Authority;
 use tokio::time::Instant;
 
 use crate::link::{Failure, Link, Pings};
+
+/// Maximum number of servers that one search for a ready member tries.
+const MAX_REPLACEMENTS: usize = 3;
 
 /// The servers of one etcd or store.
 #[derive(Debug)]
@@ -71,20 +75,51 @@ impl Channel {
             if let Some(closed) = state.current.take() {
                 state.failed_at.insert(closed.address().clone(), Instant::now());
             }
-            let oldest = state.members.iter().chain(&self.endpoints).min_by_key(|it| state.failed_at.get(*it));
-            oldest.expect("a channel has an endpoint").clone()
+            self.next_address(&state)
         };
-        self.connect(&address).await
+        self.connect(&address, false).await
     }
 
     /// Makes this server the current one, if it accepts a connection. Running calls stay with theirs.
-    pub(crate) async fn connect(&self, address: &Authority) -> Result<Link, Failure> {
+    pub(crate) async fn connect(&self, address: &Authority, must_be_ready: bool) -> Result<Link, Failure> {
         // Set first, because the caller can be cancelled while a server is silent.
         self.state().failed_at.insert(address.clone(), Instant::now());
         let link = Link::open(address, self.tls.as_ref(), self.pings).await?;
+        if must_be_ready && !self.is_ready(&link).await {
+            return Err(Failure::NotSent(format!("{address}: the member is not ready")));
+        }
         let mut state = self.state();
         state.failed_at.remove(address);
         Ok(state.current.insert(link).clone())
+    }
+
+    async fn is_ready(&self, link: &Link) -> bool {
+        link.probe(self.pings.timeout).await == Some(StatusCode::OK)
+    }
+
+    /// Returns whether the member of a link can't serve, and a ready one is now the current one.
+    pub(crate) async fn replace_if_unready(&self, link: &Link) -> bool {
+        if link.probe(self.pings.timeout).await != Some(StatusCode::SERVICE_UNAVAILABLE) {
+            return false;
+        }
+        if let Some(current) = self.current().filter(|current| !current.is_same(link))
+            && self.is_ready(&current).await
+        {
+            return true;
+        }
+        self.state().failed_at.insert(link.address().clone(), Instant::now());
+        for _ in 0..MAX_REPLACEMENTS {
+            let address = self.next_address(&self.state());
+            if self.connect(&address, true).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn next_address(&self, state: &State) -> Authority {
+        let oldest = state.members.iter().chain(&self.endpoints).min_by_key(|it| state.failed_at.get(*it));
+        oldest.expect("a channel has an endpoint").clone()
     }
 
     /// Sends further calls to another server. Returns whether the link was the current one.

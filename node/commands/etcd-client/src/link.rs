@@ -12,14 +12,14 @@ use bytes::Bytes;
 use futures_util::stream::poll_fn;
 use http::header::{CONTENT_TYPE, TE};
 use http::uri::{Authority, Scheme};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::timeout;
 
 /// Unread bytes of one call.
@@ -65,6 +65,16 @@ pub struct Link {
     address: Arc<Authority>,
     scheme: Scheme,
     sender: SendRequest<BoxBody<Bytes, Infallible>>,
+    pub(crate) readiness: Arc<Readiness>,
+}
+
+/// The readiness probes that all calls of a connection share.
+#[derive(Debug, Default)]
+pub(crate) struct Readiness {
+    /// Locked during a probe and the pause after it.
+    pub(crate) probing: Arc<Mutex<()>>,
+    /// Set when the member can't serve, and another one has replaced it.
+    pub(crate) is_replaced: watch::Sender<bool>,
 }
 
 impl Link {
@@ -85,6 +95,7 @@ impl Link {
             address: Arc::new(address.clone()),
             scheme: if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP },
             sender,
+            readiness: Arc::default(),
         })
     }
 
@@ -99,6 +110,18 @@ impl Link {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.sender.is_closed()
+    }
+
+    /// Returns the status of a member's `/readyz`.
+    pub(crate) async fn probe(&self, within: Duration) -> Option<StatusCode> {
+        let call = Call { path: "/readyz".to_owned(), format: Format::Json, headers: HeaderMap::new() };
+        let probing = async {
+            let (head, mut body) = self.send(&call, Bytes::new()).await.ok()?.into_parts();
+            // An unread body would reset the stream.
+            while let Some(Ok(_)) = body.frame().await {}
+            Some(head.status)
+        };
+        timeout(within, probing).await.ok()?
     }
 
     /// Starts a call with a complete body.
@@ -120,7 +143,8 @@ impl Link {
         let uri = Uri::builder().scheme(self.scheme.clone()).authority(self.address().clone());
         let mut request = Request::new(body);
         *request.uri_mut() = uri.path_and_query(&call.path).build().map_err(Status::invalid)?;
-        *request.method_mut() = if matches!(&*call.path, "/version" | "/health") { Method::GET } else { Method::POST };
+        *request.method_mut() =
+            if matches!(&*call.path, "/version" | "/health" | "/readyz") { Method::GET } else { Method::POST };
         *request.headers_mut() = call.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(call.format.content_type()));
         request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));

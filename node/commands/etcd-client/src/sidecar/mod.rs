@@ -18,6 +18,8 @@ mod serve;
 mod sessions;
 mod single;
 mod streams;
+#[cfg(test)]
+mod tests;
 mod upstream;
 mod watches;
 

@@ -1,6 +1,7 @@
 //! Forwards a call with one response, and retries it while that is safe.
 
 use std::io;
+use std::sync::Arc;
 
 use annulus_etcd::messages::{LeaseGrantRequest, TxnRequest};
 use annulus_etcd::{Code, Format, Message, Method, Status, success_trailers};
@@ -17,7 +18,7 @@ use crate::responses::{PREFIX_BYTES, Piece, Responses};
 
 /// Returns the response of a member.
 pub(super) async fn forward(
-    upstream: &Upstream,
+    upstream: &Arc<Upstream>,
     method: Method,
     format: Format,
     path: &str,
@@ -27,10 +28,21 @@ pub(super) async fn forward(
     loop {
         let (started, link) = (Instant::now(), upstream.channel.link().await);
         let failure = match &link {
-            Ok(link) => match attempt(upstream, link, path, format, request.clone()).await {
-                Ok(response) => return Ok(response),
-                Err(failure) => failure,
-            },
+            Ok(link) => {
+                // The application may cancel each call before `replaced` starts a probe.
+                upstream.suspect(link);
+                // A write waits, because only this member can report its outcome.
+                let left =
+                    async { Some(upstream.replaced(link).await).filter(|_| is_repeatable(method, format, &request)) };
+                tokio::select! {
+                    biased;
+                    result = attempt(upstream, link, path, format, request.clone()) => match result {
+                        Ok(response) => return Ok(response),
+                        Err(failure) => failure,
+                    },
+                    Some(failure) = left => failure,
+                }
+            }
             Err(failure) => failure.clone(),
         };
         // A lock can wait for hours before its member fails.

@@ -162,6 +162,7 @@ impl Stream {
             (upstream.call(&self.call.path, self.call.format), Some(sender), None::<Responses>);
         let mut opening =
             pin!(async { upstream.responses(link, link.stream(&call, receiver).await?, call.format).await });
+        let mut replaced = pin!(upstream.replaced(link));
         let mut calm_at = Instant::now();
         loop {
             sender.take_if(|_| unsent.is_empty() && self.requests.has_ended);
@@ -190,6 +191,7 @@ impl Stream {
                     }
                     calm_at = if is_urgent { calm_at } else { Instant::now() };
                 }
+                failure = &mut replaced, if self.forwards_rest.is_none() => return Err(failure),
                 () = sleep_until(calm_at + patience), if is_urgent => {
                     return Err(Failure::Broken(format!("{}: no response within {patience:?}", link.address())));
                 }

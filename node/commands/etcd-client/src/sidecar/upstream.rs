@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use annulus_api::header::KEYSPACE;
@@ -32,6 +32,8 @@ const TOKEN_INTERVAL: Duration = Duration::from_secs(1);
 /// Intervals at which the members and the leader are read.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
 const MEMBERS_RETRY: Duration = Duration::from_secs(2);
+/// Interval at which a member with an open call is asked whether it is ready.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a call is retried.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(10);
 
@@ -120,8 +122,31 @@ impl Upstream {
         }
     }
 
+    /// Waits until the member of a link can't serve, and new calls go to one that can. Such a member still responds to pings.
+    pub(super) async fn replaced(self: &Arc<Self>, link: &Link) -> Failure {
+        let mut is_replaced = link.readiness.is_replaced.subscribe();
+        while timeout(PROBE_INTERVAL, is_replaced.wait_for(|is_replaced| *is_replaced)).await.is_err() {
+            self.suspect(link);
+        }
+        Failure::Broken(format!("{}: the member is not ready", link.address()))
+    }
+
+    /// Starts a probe, unless one is running or has just ended.
+    pub(super) fn suspect(self: &Arc<Self>, link: &Link) {
+        let Ok(probing) = Arc::clone(&link.readiness.probing).try_lock_owned() else { return };
+        let (this, link) = (Arc::clone(self), link.clone());
+        tokio::spawn(async move {
+            if this.channel.replace_if_unready(&link).await && !link.readiness.is_replaced.send_replace(true) {
+                tracing::info!(member = %link.address(), "the calls of the etcd API leave a member that is not ready");
+                this.failed.notify_one();
+            }
+            sleep(PROBE_INTERVAL / 2).await;
+            drop(probing);
+        });
+    }
+
     /// Keeps the addresses of the members current, and connects to the leader of the keyspace.
-    pub(super) async fn follow_members(&self) -> Infallible {
+    pub(super) async fn follow_members(self: &Arc<Self>) -> Infallible {
         let mut reported = None;
         loop {
             let result = timeout(RETRY_FOR, self.find_leader()).await;
@@ -147,7 +172,7 @@ impl Upstream {
         }
     }
 
-    async fn find_leader(&self) -> Result<(), Failure> {
+    async fn find_leader(self: &Arc<Self>) -> Result<(), Failure> {
         let link = self.channel.link().await?;
         let list: MemberListResponse = self.ask(&link, Method::MemberList).await?;
         let addresses = list.members.iter().filter_map(|member| {
@@ -159,20 +184,24 @@ impl Upstream {
         let StatusResponse { header, leader, .. } = self.ask(&link, Method::Status).await?;
         if let Some(at) = ids.iter().position(|id| *id == leader)
             && header.is_some_and(|header| header.member_id != leader)
-            && let Err(cause) = self.channel.connect(&addresses[at]).await
+            && let Err(cause) = self.channel.connect(&addresses[at], true).await
         {
             tracing::debug!(%cause, "calls reach the leader through another member");
         }
         Ok(())
     }
 
-    async fn ask<M: prost::Message + Default>(&self, link: &Link, method: Method) -> Result<M, Failure> {
+    async fn ask<M: prost::Message + Default>(self: &Arc<Self>, link: &Link, method: Method) -> Result<M, Failure> {
         let asking = async {
             let (call, request) = (self.call(method.grpc_path(), Format::Grpc), Format::Grpc.single(&Empty {}));
             let mut responses = self.responses(link, link.send(&call, request).await?, Format::Grpc).await?;
             responses.message().await?.ok_or(Failure::Status(Status::UNEXPECTED_OUTPUT))
         };
-        asking.await.inspect_err(|failure| _ = self.is_temporary(Some(link), failure))
+        let result = tokio::select! {
+            result = asking => result,
+            failure = self.replaced(link) => Err(failure),
+        };
+        result.inspect_err(|failure| _ = self.is_temporary(Some(link), failure))
     }
 }
 
