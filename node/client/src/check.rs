@@ -76,6 +76,9 @@ pub struct Integrity {
     pub disputed: Vec<u32>,
     /// The last damage for which the member has set its whole volume aside. `None` once that folder is deleted.
     pub quarantine: Option<Quarantine>,
+    /// Present if acknowledged writes were lost, until a user deletes the file `lost-writes` in its folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_writes: Option<LostWrites>,
 }
 
 impl Integrity {
@@ -98,8 +101,25 @@ impl Integrity {
             damage: body.damage.into_iter().map(damage).collect(),
             disputed: body.disputed,
             quarantine: body.quarantine.map(quarantine),
+            lost_writes: body.lost_writes.map(|api::LostWrites { reason, folder, yields }| LostWrites {
+                reason,
+                folder,
+                yields,
+            }),
         }
     }
+}
+
+/// Replicas whose logs have diverged, usually because a member has run on an old copy of its volume.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct LostWrites {
+    /// Names the members and the partitions.
+    pub reason: String,
+    /// The volume that has the lost writes. `None` until the member has set it aside.
+    pub folder: Option<String>,
+    /// Whether this member will set its volume aside as soon as all other members run.
+    pub yields: bool,
 }
 
 /// Damage of one replica.

@@ -1,6 +1,7 @@
 //! Damaged disks: no wrong response, no incomplete copy, and a repair without a person.
 
 mod campaign;
+mod copies;
 mod flips;
 mod repairs;
 pub(crate) mod scene;

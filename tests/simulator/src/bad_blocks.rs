@@ -20,7 +20,7 @@ pub enum Harm {
 }
 
 /// The wrong content of blocks, by file and block.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct BadBlocks(BTreeMap<(u64, usize), Vec<u8>>);
 
 impl BadBlocks {

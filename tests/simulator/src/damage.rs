@@ -88,10 +88,15 @@ impl World {
 
     /// Checks a member after its round.
     pub(super) fn check_damage(&mut self, index: usize) -> Result<(), RunError> {
+        let member = &self.members[index];
+        if let Some(group) =
+            self.map.groups().find(|group| member.replica(*group).and_then(Replica::divergence).is_some())
+        {
+            return Err(RunError::Damage { member: index, group, problem: "has diverged without an old volume" });
+        }
         if self.scenario.check_interval.is_none() {
             return Ok(());
         }
-        let member = &self.members[index];
         for replica in self.map.groups().filter_map(|group| member.replica(group)) {
             let (group, generation, applied) = (replica.group(), replica.table().generation, replica.applied().index);
             let failure = |problem| Err(RunError::Damage { member: index, group, problem });

@@ -59,7 +59,7 @@ pub enum CrashMode {
     Mixed,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Volume {
     session: u64,
     off: bool,
@@ -98,7 +98,7 @@ enum NameChange {
     Remove(String),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct FileBytes {
     current: Vec<u8>,
     durable: Vec<u8>,
@@ -107,7 +107,7 @@ struct FileBytes {
     blocks: BTreeSet<u64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Change {
     Write(u64, Vec<u8>),
     Length(u64),
@@ -123,6 +123,11 @@ impl SimulatedDisk {
         let session = Session { volume: Arc::clone(&self.0), session: volume.session };
         drop(volume);
         Arc::new(storage::Volume::open(Arc::new(session)))
+    }
+
+    /// Returns an independent disk with the same content, like a snapshot of a volume.
+    pub(super) fn copy(&self) -> Self {
+        Self(Arc::new(Mutex::new(self.0.lock().expect("no thread has panicked").clone())))
     }
 
     /// Schedules a power loss after this number of successful operations.

@@ -52,6 +52,7 @@ pub mod names;
 mod nemesis;
 pub mod network;
 pub mod node;
+pub mod old_volume;
 pub mod operated;
 pub mod operator;
 mod profile;

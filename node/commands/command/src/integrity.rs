@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_client::check::{Damage, Integrity, Quarantine};
+use annulus_client::check::{Damage, Integrity, LostWrites, Quarantine};
 use annulus_client::node::{Nodes, Status};
 use annulus_client::{Error, Member, MemberId, MemberState, Ring};
 use serde_json::{Value, json};
@@ -84,6 +84,10 @@ impl Report {
 
     pub(crate) fn quarantine(&self) -> Option<&Quarantine> {
         self.integrity.as_ref()?.quarantine.as_ref()
+    }
+
+    fn lost_writes(&self) -> Option<&LostWrites> {
+        self.integrity.as_ref()?.lost_writes.as_ref()
     }
 
     /// Whether a replica or the whole volume still waits for its repair.
@@ -175,11 +179,12 @@ impl Findings {
         disputed
     }
 
-    /// Summarizes the damage that is not repaired, and the disputed partitions. `None` if there are none.
+    /// Summarizes lost writes, the damage that is not repaired, and the disputed partitions. `None` if there are none.
     pub fn problem(&self) -> Option<String> {
         let damaged: Vec<&str> = self.0.iter().filter(|it| it.is_damaged()).map(|it| it.name.as_str()).collect();
         let disputed = self.disputed();
         let problems = [
+            self.0.iter().find_map(Report::lost_writes).map(|_| "acknowledged writes were lost".to_owned()),
             (!damaged.is_empty()).then(|| format!("damage on {} is not repaired", damaged.join(", "))),
             (!disputed.is_empty()).then(|| format!("the replicas of {} differ", partitions(disputed.into_keys()))),
         ];
@@ -188,7 +193,8 @@ impl Findings {
 
     /// Returns one paragraph for each finding, with its remedy.
     pub fn paragraphs(&self, platform: &Platform) -> Vec<String> {
-        let mut paragraphs: Vec<String> = self.0.iter().filter_map(|report| damaged(report, platform)).collect();
+        let mut paragraphs: Vec<String> = self.0.iter().filter_map(lost_writes).collect();
+        paragraphs.extend(self.0.iter().filter_map(|report| damaged(report, platform)));
         let disputed = self.disputed();
         if !disputed.is_empty() {
             let members: BTreeSet<&str> = disputed.values().flatten().copied().collect();
@@ -216,11 +222,27 @@ impl Findings {
         let disputed = self.disputed().into_iter();
         let disputed = disputed.map(|(partition, members)| json!({"partition": partition, "members": members}));
         let empty = self.0.iter().filter(|it| it.presence == Presence::Empty).map(|it| &it.name);
+        let lost_writes = self.0.iter().filter_map(|it| Some(with_member(it, json!(it.lost_writes()?))));
         json!({
             "checked_ms": self.checked_ms(), "damage": damage.collect::<Vec<_>>(), "disputed": disputed.collect::<Vec<_>>(),
             "quarantines": quarantines.collect::<Vec<_>>(), "empty_members": empty.collect::<Vec<_>>(),
+            "lost_writes": lost_writes.collect::<Vec<_>>(),
         })
     }
+}
+
+fn lost_writes(report: &Report) -> Option<String> {
+    let (lost, name) = (report.lost_writes()?, &report.name);
+    let remedy = match lost.folder.as_ref().map(|folder| escape_line(folder.as_bytes())) {
+        Some(folder) => format!(
+            "The store continues without them, and {name} keeps them in {folder}. Repeat the writes that you need. Then delete \
+             {folder}/lost-writes to end this report."
+        ),
+        None if lost.yields => format!("{name} has them, and sets its volume aside as soon as all other members run."),
+        None => "Start the members that are down. The log that a majority has then wins.".to_owned(),
+    };
+    let reason = escape_line(lost.reason.as_bytes());
+    Some(format!("Acknowledged writes were lost: {reason}. {remedy} See docs/damage.md#lost-writes"))
 }
 
 fn damaged(report: &Report, platform: &Platform) -> Option<String> {
@@ -274,6 +296,11 @@ fn lost_volume(report: &Report, platform: &Platform) -> Option<String> {
         }
     };
     match quarantine {
+        Some(quarantine)
+            if report.lost_writes().is_some_and(|lost| lost.folder.as_ref() == Some(&quarantine.folder)) =>
+        {
+            (!remedy.is_empty()).then(|| format!("{name} restarted with a new id.{remedy}"))
+        }
         Some(quarantine) => Some(format!(
             "{name} had a damaged volume, {}. It moved the files to {}, and restarted with a new id.{remedy} Inspect its disk, then delete \
              that folder. See docs/damage.md#repair-of-a-volume",

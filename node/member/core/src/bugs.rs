@@ -138,6 +138,8 @@ pub enum Bug {
     SnapshotNotVerified,
     /// A check accepts a replica whose records differ from those of the majority.
     DifferenceIgnored,
+    /// Replicas don't compare their logs, so Raft mixes logs that have diverged.
+    LogsNotCompared,
     /// A leader sends the entries that it has kept on its disk without their content.
     StoredEntriesEmpty,
     /// The appends of a leader wait until the follower has applied earlier entries.
@@ -177,7 +179,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 64] = [
+pub const ALL: [(&str, Bug); 65] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -224,6 +226,7 @@ pub const ALL: [(&str, Bug); 64] = [
     ("wal-tail-trusted", Bug::WalTailTrusted),
     ("snapshot-not-verified", Bug::SnapshotNotVerified),
     ("difference-ignored", Bug::DifferenceIgnored),
+    ("logs-not-compared", Bug::LogsNotCompared),
     ("stored-entries-empty", Bug::StoredEntriesEmpty),
     ("append-waits-for-commit", Bug::AppendWaitsForCommit),
     ("unknown-outcome-forgotten", Bug::UnknownOutcomeForgotten),

@@ -2,14 +2,15 @@
 //! `docs/storage.md` defines `entry`.
 //!
 //! ```text
-//! raft    := kind:u8 term:u64 present:u16 numbers:u64* entries:list<entry>? context:bytes?
+//! raft    := kind:u8 term:u64 present:u16 numbers:u64* entries:list<entry>? context:bytes? outline:bytes?
 //!            (bits of `present` from the lowest: log_term index commit commit_term request_snapshot reject_hint priority
-//!            stamp; then reject, entries, context)
+//!            stamp; then reject, entries, context, outline)
 //!            `priority` of a heartbeat response: -1 the sender takes no leadership, 1 its disk is nearly full, 2 its disk is full
 //!            `index` of a heartbeat, from format level 2: the partition's clock in milliseconds
 //!            `reject_hint` of a heartbeat: the leader's applied index, if `commit` is lower; older releases ignore it
 //!            `index` of a heartbeat response, from format level 6: 1 if the sender is watched
 //!            `request_snapshot` of an append response: the sender is damaged, and its log ends at `reject_hint`
+//!            `outline`, from format level 16: the last terms of the sender's log; in memory, it is the data of `snapshot`
 //! ```
 
 use annulus_types::id::GroupId;
@@ -77,6 +78,12 @@ pub enum Body {
         index: u64,
         report: check::Report,
     },
+    /// The logs of the sender and the receiver have diverged at this index or earlier. Only from format level 16.
+    Diverged {
+        index: u64,
+        /// Whether the sender leads a majority without the receiver.
+        has_majority: bool,
+    },
 }
 
 /// Identifies one transfer of a snapshot.
@@ -120,6 +127,7 @@ encodings! {
         6 => Applied(position: LogPosition),
         7 => Check { index: u64, report: check::Report },
         8 => Report(report: ReportWith<Present<Usage>>),
+        9 => Diverged { index: u64, has_majority: bool },
     }
     struct ChunkWith<C: Codec<Configuration>> for Chunk {
         stream: Stream, number: u32, records: Vec<(Bytes, Bytes)>, last: Option<C>,
@@ -182,7 +190,7 @@ impl JointCodec<Message, u64> for StampedMessage {
         for (bit, number) in numbers.iter().enumerate() {
             present |= u16::from(*number != 0) << bit;
         }
-        let extras = [message.reject, !message.entries.is_empty(), !message.context.is_empty()];
+        let extras = [message.reject, !message.entries.is_empty(), !message.context.is_empty(), message.has_snapshot()];
         for (bit, extra) in extras.into_iter().enumerate() {
             present |= u16::from(extra) << (numbers.len() + bit);
         }
@@ -195,6 +203,9 @@ impl JointCodec<Message, u64> for StampedMessage {
         }
         if !message.context.is_empty() {
             writer.bytes(&message.context);
+        }
+        if message.has_snapshot() {
+            writer.bytes(&message.get_snapshot().data);
         }
     }
 
@@ -226,7 +237,10 @@ impl JointCodec<Message, u64> for StampedMessage {
         if present & (1 << 10) != 0 {
             message.context = reader.bytes()?;
         }
-        if present >> 11 != 0 {
+        if present & (1 << 11) != 0 {
+            message.mut_snapshot().data = reader.bytes()?;
+        }
+        if present >> 12 != 0 {
             return Err(reader.out_of_range());
         }
         Ok((message, stamp))

@@ -24,6 +24,8 @@ impl TableId {
     pub const GROUPS: Self = Self { group: GroupId(u32::MAX), generation: 0 };
     /// The lane's table with the latest [`Damage`](crate::replica::Damage) of each group.
     pub const DAMAGE: Self = Self { group: GroupId(u32::MAX), generation: 1 };
+    /// The lane's table with the latest terms of each group's log.
+    pub const LINEAGES: Self = Self { group: GroupId(u32::MAX), generation: 2 };
 
     /// Returns the table in which a leader keeps entries for lagging followers.
     pub fn log_of(group: GroupId) -> Self {

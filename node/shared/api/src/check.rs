@@ -23,6 +23,21 @@ pub struct Integrity {
     pub disputed: Vec<u32>,
     /// The last damage for which this member has set its whole volume aside. Null once that folder is deleted.
     pub quarantine: Option<Quarantine>,
+    /// Present if acknowledged writes were lost, until a user deletes the file `lost-writes` in its folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_writes: Option<LostWrites>,
+}
+
+/// Replicas whose logs have diverged, usually because a member has run on an old copy of its volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LostWrites {
+    /// Names the members and the partitions.
+    pub reason: String,
+    /// The volume that has the lost writes. Null until the member has set it aside.
+    pub folder: Option<String>,
+    /// Whether this member will set its volume aside as soon as all other members run.
+    pub yields: bool,
 }
 
 /// Damage of one replica.

@@ -8,6 +8,7 @@
 
 mod growth;
 mod keyspace_model;
+mod old_volume;
 mod planted_bugs;
 
 use annulus_core::bugs;

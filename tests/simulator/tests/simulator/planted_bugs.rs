@@ -382,6 +382,11 @@ fn a_recovery_that_drops_unapplied_entries_is_caught() {
 }
 
 #[test]
+fn logs_that_are_not_compared_are_caught() {
+    crate::old_volume::is_caught(Bug::LogsNotCompared, 8);
+}
+
+#[test]
 fn a_gap_in_a_keyspace_watch_is_caught() {
     is_caught(Bug::KeyspaceWatchGap, Profile::Keyspaces);
 }

@@ -160,7 +160,7 @@ impl Outcome {
             "checked_ms": checked_ms, "damage": findings["damage"], "disputed": disputed.collect::<Vec<_>>(),
             "quarantines": findings["quarantines"], "empty_members": findings["empty_members"], "unavailable": unavailable,
             "incomplete": incomplete.collect::<Vec<_>>(), "silent_members": self.silent().map(|(name, _)| name).collect::<Vec<_>>(),
-            "error": self.error,
+            "lost_writes": findings["lost_writes"], "error": self.error,
         })
     }
 }

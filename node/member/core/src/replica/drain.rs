@@ -143,6 +143,7 @@ impl Replica {
         self.checks.snapshot_installed();
         self.records.load_next_table(cx.state)?;
         self.node.install(snapshot.position, snapshot.configuration.clone());
+        self.comparison.note_applied(&self.node);
         self.watchers.restart_history(&self.node);
         self.requests.snapshot_installed(snapshot.position, cx.round);
         Ok(())
@@ -157,7 +158,7 @@ impl Replica {
                 self.outgoing_snapshots.queue(cx, MemberId::new(message.to).expect("Raft sends to members"));
             } else if is_sendable(message.get_msg_type()) {
                 let send = self.complete_message(cx.now, message);
-                cx.round.sends.push(send);
+                if self.node.may_forget_term() { cx.round.gated.push(send) } else { cx.round.sends.push(send) }
             }
         }
         let gates_all = write.is_some_and(GroupWrite::has_snapshot) || self.node.has_undurable_base();
@@ -187,6 +188,7 @@ impl Replica {
     fn apply_next(&mut self, cx: &mut Context) -> Result<(), Error> {
         let Self { node, records, .. } = self;
         let mut entry = records.apply_next(cx, node)?;
+        self.comparison.note_applied(node);
         self.watchers.record_changes(node, records, &entry, cx.round);
         match &mut entry.result {
             Applied::Keyspace(applied) => {

@@ -32,6 +32,7 @@ impl Replica {
         records.write_back_if_idle(cx.state);
         node.trim_stored_log(cx.state, |to| self.outgoing_snapshots.index_for(to));
         self.expiry.tick(ticks);
+        self.comparison.tick(node, cx.now);
         for number in first..first + u64::from(ticks) {
             self.election.tick(node, records, cx.now, number);
         }
@@ -66,6 +67,7 @@ impl Replica {
     /// Completes the state for a checkpoint, and compacts the log to `budget_bytes`. Returns the first write of the new WAL segment.
     pub fn begin_checkpoint(&mut self, budget_bytes: usize, state: &mut dyn State) -> GroupWrite {
         self.records.prepare_checkpoint(&self.node, state);
+        self.comparison.prepare_checkpoint(&self.node, state);
         let mut write = GroupWrite::new(self.node.group());
         self.node.log().base(&mut write);
         self.compact(budget_bytes, state);

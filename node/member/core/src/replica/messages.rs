@@ -32,6 +32,8 @@ impl Replica {
                 }
             }
             Body::Check { index, report } => self.checks.take_report(cx, node, from, index, report),
+            Body::Diverged { index, has_majority: true } => self.comparison.take_verdict(cx.now, from, index),
+            Body::Diverged { index, .. } => self.comparison.take_report(cx, node, &self.leadership, from, index),
         }
         Ok(())
     }
@@ -47,6 +49,9 @@ impl Replica {
         message.from = from.get();
         message.to = node.member().get();
         if !validate::is_safe(node, from, &message) || validate::is_for_predecessor(node, &message) {
+            return Ok(());
+        }
+        if !self.comparison.admit(cx, node, &self.leadership, from, &mut message) {
             return Ok(());
         }
         validate::check_no_lost_entries(node, &message)?;
@@ -103,6 +108,7 @@ impl Replica {
     pub(super) fn complete_message(&self, now: Instant, mut message: Message) -> (MemberId, PeerMessage) {
         let to = MemberId::new(message.to).expect("Raft sends to members");
         let stamp = self.election.stamp_for(now, &message);
+        self.comparison.attach(&self.node, to, &mut message);
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
         if is_heartbeat && self.node.group() != GroupId::MAP && self.node.format_level() >= 2 {
             message.index = self.records.clock_ms(now);

@@ -20,6 +20,7 @@
 
 mod checks;
 mod disk_state;
+mod divergence;
 mod drain;
 mod error;
 mod expiry;
@@ -50,6 +51,7 @@ use crate::health::Ranking;
 use crate::map::Map;
 use crate::map::level::MemberLevels;
 use crate::replica::checks::Checks;
+use crate::replica::divergence::LogComparison;
 use crate::replica::expiry::Expiry;
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership::election::Election;
@@ -66,6 +68,7 @@ use crate::time::Instant;
 
 pub use checks::inspection::{Inspected, Inspection};
 pub use disk_state::DiskState;
+pub use divergence::{Divergence, Divergences};
 pub use error::Error;
 pub use log_budget::LogBudget;
 pub use node::log::Gap;
@@ -89,6 +92,7 @@ pub struct Replica {
     outgoing_snapshots: Outgoing,
     incoming_snapshot: Incoming,
     checks: Checks,
+    comparison: LogComparison,
     expiry: Expiry,
     requests: Requests,
     watchers: Watchers,
@@ -115,6 +119,7 @@ impl Replica {
             outgoing_snapshots: Outgoing::default(),
             incoming_snapshot: Incoming::default(),
             checks: Checks::default(),
+            comparison: LogComparison::load(&node, state)?,
             expiry: Expiry::default(),
             requests: Requests::default(),
             watchers: Watchers::new(node.applied().index),

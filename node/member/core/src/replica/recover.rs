@@ -14,6 +14,7 @@ use crate::group::{
     Configuration, LogPosition, Tombstone, is_valid_conf_state, read_configuration, read_configuration_without_epoch,
     read_position, read_tombstone, write_configuration, write_position, write_tombstone,
 };
+use crate::replica::divergence::lineage::Lineage;
 use crate::replica::error::Error;
 use crate::replica::node::log::{Gap, Log};
 use crate::replica::records::damage::Damage;
@@ -131,6 +132,7 @@ impl Recovering {
             state.clear(TableId { group: self.group, generation });
         }
         Damage::forget(state, self.group);
+        Lineage::forget(state, self.group);
         self.log = Log::default();
         self.log.set_hard_state(HardState { term, vote, ..HardState::default() });
         self.is_removed = true;

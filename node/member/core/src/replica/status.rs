@@ -11,6 +11,7 @@ use crate::map::{Map, level};
 use crate::partition::{Partition, check};
 use crate::recovery::GroupCopy;
 use crate::replica::Replica;
+use crate::replica::divergence::{Divergence, Divergences, has_majority_without};
 use crate::replica::error::Error;
 use crate::replica::records::damage::Damage;
 use crate::replica::records::survey;
@@ -100,7 +101,7 @@ impl Replica {
 
     /// Returns whether this replica has a leader, and has caught up with it.
     pub fn is_settled(&self) -> bool {
-        self.election.is_settled(&self.node, &self.records)
+        self.election.is_settled(&self.node, &self.records) && !self.comparison.is_in_minority()
     }
 
     /// Returns whether this replica leads, or has heard from a leader so recently that an election may still be running.
@@ -182,6 +183,19 @@ impl Replica {
     /// Returns the latest damage, which may be repaired.
     pub fn damage(&self) -> Option<&Damage> {
         self.records.damage()
+    }
+
+    /// Returns the finding that this replica's log has diverged from another one.
+    pub fn divergence(&self) -> Option<Divergence> {
+        self.comparison.divergence(&self.node)
+    }
+
+    /// Returns this replica's part of the findings of its member.
+    pub fn divergences(&self, now: Instant) -> Divergences {
+        Divergences {
+            groups: self.divergence().map(|found| (self.group(), found)).into_iter().collect(),
+            is_needed: self.leads() && !has_majority_without(&self.node, &self.leadership, now, self.node.member()),
+        }
     }
 
     /// Whether committed entries wait to be applied.

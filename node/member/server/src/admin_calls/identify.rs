@@ -47,6 +47,13 @@ pub(crate) async fn successor(tls: Option<&MemberTls>, member: &Member) -> Optio
     status.id.parse().ok().filter(|id| rejoins && *id != member.id)
 }
 
+/// Returns whether a member is about to set its volume aside because of lost writes, or `None` if that member does not respond.
+pub(crate) async fn yields(tls: Option<&MemberTls>, member: &Member) -> Option<bool> {
+    let status = status(tls, &member.admin_address, TIMEOUT).await.ok()?;
+    let yields = status.integrity?.lost_writes.is_some_and(|lost| lost.yields);
+    (status.id == member.id.to_string()).then_some(yields)
+}
+
 async fn status(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Status, String> {
     let call =
         Call { method: Method::GET, path: PATH, body: Bytes::new(), timeout, max_response_bytes: MAX_RESPONSE_BYTES };

@@ -1,5 +1,6 @@
 //! The damage and the checks of this member, for its status and its metrics.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,6 +12,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::lost_writes;
 use super::polled::Polled;
 use super::quarantine::{self, SetAside};
 use crate::config::{Config, OnDamage};
@@ -24,6 +26,7 @@ const MAX_REASON_CHARS: usize = 400;
 pub struct IntegrityReader {
     shared: Arc<Shared>,
     set_aside: Polled<Option<SetAside>>,
+    with_lost_writes: Polled<Option<(PathBuf, String)>>,
     on_damage: OnDamage,
     check_interval: Duration,
 }
@@ -32,7 +35,15 @@ impl IntegrityReader {
     pub(super) fn new(config: &Config, shared: &Arc<Shared>) -> Self {
         let (shared, data) = (Arc::clone(shared), config.data.clone());
         let set_aside = Polled::start(move || quarantine::latest(&data));
-        Self { shared, set_aside, on_damage: config.on_damage, check_interval: config.check_interval.get() }
+        let data = config.data.clone();
+        let with_lost_writes = Polled::start(move || quarantine::with_lost_writes(&data));
+        Self {
+            shared,
+            set_aside,
+            with_lost_writes,
+            on_damage: config.on_damage,
+            check_interval: config.check_interval.get(),
+        }
     }
 
     /// Returns the part of the member's status.
@@ -61,6 +72,7 @@ impl IntegrityReader {
             damaged: damage.iter().map(|damage| u32::from(!damage.repaired)).sum(),
             damage,
             disputed,
+            lost_writes: lost_writes::status(&self.shared, self.with_lost_writes.get(), self.on_damage),
             quarantine: self.set_aside.get().map(|SetAside { folder, reason, found }| Quarantine {
                 folder: folder.display().to_string(),
                 reason: shortened(&reason),
@@ -77,7 +89,7 @@ fn shortened(reason: &str) -> String {
 
 impl Collector for IntegrityReader {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let Integrity { checked_ms, damaged, damage, disputed, quarantine } = self.read();
+        let Integrity { checked_ms, damaged, damage, disputed, quarantine, .. } = self.read();
         let gauges = [
             ("damaged_replicas", "Replicas that are damaged and not repaired yet", Some(u64::from(damaged))),
             ("last_check_timestamp_seconds", "Time of the last complete check", checked_ms.map(|ms| ms / 1000)),

@@ -12,6 +12,7 @@ mod disk_space;
 mod faults;
 pub mod integrity;
 mod io;
+mod lost_writes;
 pub mod membership;
 mod monitor;
 mod polled;

@@ -34,6 +34,8 @@ use crate::map_file;
 
 /// File that marks the volume for quarantine. It contains the reason.
 const MARKER: &str = "damaged";
+/// File in a volume that has writes which the store has lost. The status reports the loss until a user deletes this file.
+const LOST_WRITES: &str = "lost-writes";
 /// Prefix of the folders with quarantined data.
 const FOLDER: &str = "quarantine-";
 /// This folder belongs to the file system, and can't be moved.
@@ -77,6 +79,22 @@ pub(super) fn handle_damage(data: &Path, on_damage: OnDamage, reason: &str) {
     }
 }
 
+/// Marks a volume whose log the store does not continue, and ends the process. Returns only if that is not possible.
+pub(super) fn give_up_lost_writes(data: &Path, on_damage: OnDamage, reason: &str) -> io::Result<()> {
+    fs::File::create(data.join(LOST_WRITES))?.sync_all()?;
+    mark(data, reason)?;
+    handle_damage(data, on_damage, reason);
+    annulus_process::log::flush();
+    std::process::exit(70);
+}
+
+/// Returns the folder and the reason of the latest volume with lost writes.
+pub(super) fn with_lost_writes(data: &Path) -> Option<(PathBuf, String)> {
+    let (_, folder) = folders(data).into_iter().rfind(|(_, folder)| folder.join(LOST_WRITES).exists())?;
+    let reason = marked(&folder).unwrap_or_default();
+    Some((folder, reason))
+}
+
 /// Returns the folders of quarantined volumes with their numbers, the latest last.
 fn folders(data: &Path) -> Vec<(u64, PathBuf)> {
     let numbered =
@@ -93,9 +111,10 @@ pub(super) fn latest(data: &Path) -> Option<SetAside> {
     Some(SetAside { reason: marked(&folder)?, folder, found })
 }
 
-/// Deletes all quarantined volumes except the latest.
+/// Deletes all quarantined volumes except the latest, and those with lost writes.
 pub(super) fn delete_older(data: &Path) -> io::Result<()> {
-    folders(data).into_iter().rev().skip(1).try_for_each(|(_, folder)| fs::remove_dir_all(folder))
+    let older = folders(data).into_iter().rev().skip(1).map(|(_, folder)| folder);
+    older.filter(|folder| !folder.join(LOST_WRITES).exists()).try_for_each(fs::remove_dir_all)
 }
 
 /// Marks the volume as damaged. An earlier reason is kept.
@@ -154,6 +173,11 @@ mod tests {
             assert_eq!(fs::read_to_string(aside.join("lane-0/state.redb")).unwrap(), "what");
             assert!(marked(data).is_none() && !data.join("identity").exists() && data.join("lock").exists());
         }
+        let first = data.join("quarantine-1");
+        fs::write(first.join(LOST_WRITES), "").unwrap();
+        delete_older(data).unwrap();
+        assert_eq!(with_lost_writes(data), Some((first.clone(), "a flipped bit".to_owned())));
+        fs::remove_file(first.join(LOST_WRITES)).unwrap();
         delete_older(data).unwrap();
         let aside = latest(data).unwrap();
         assert_eq!((aside.folder, aside.reason.as_str()), (data.join("quarantine-2"), "a flipped bit"));

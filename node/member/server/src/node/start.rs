@@ -26,7 +26,7 @@ use super::membership::{MemberInfo, Membership};
 use super::monitor::MonitorThread;
 use super::quarantine::{self, handle_damage};
 use super::routing::{NodeParts, NodeRouter};
-use super::{addresses, faults, rejoin};
+use super::{addresses, faults, lost_writes, rejoin};
 use crate::activity::Activity;
 use crate::budgets::Budgets;
 use crate::causes::with_causes;
@@ -335,6 +335,8 @@ fn start_monitor(peers: &Peers) -> Result<(), Error> {
 /// Starts the tasks that repair the volumes of this member and of others.
 fn start_repairs(config: &Config, router: &Rc<NodeRouter>) {
     tokio::task::spawn_local(rejoin::add_successors(Rc::clone(router)));
+    let (shared, security) = (Arc::clone(&router.parts.shared), Arc::clone(&router.parts.security));
+    tokio::task::spawn_local(lost_writes::watch(shared, security, config.data.clone(), config.on_damage));
     if config.on_damage == OnDamage::Repair {
         tokio::task::spawn_local(rejoin::delete_older_volumes(Arc::clone(&router.parts.shared), config.data.clone()));
     }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_core::id::GroupId;
-use annulus_core::replica::{Damage, Replica};
+use annulus_core::replica::{Damage, Divergences, Replica};
+use annulus_core::time::Instant;
 
 /// A summary of a lane's replicas, as of its last tick.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,12 +16,14 @@ pub struct LaneHealth {
     /// The oldest last complete check, in milliseconds since 1970. `None` if the lane has no partition, and `Some(None)` if
     /// one has had no such check.
     pub checked_ms: Option<Option<u64>>,
+    pub divergences: Divergences,
 }
 
 impl LaneHealth {
-    pub(super) fn of<'a>(replicas: impl Iterator<Item = &'a Replica>) -> Self {
+    pub(super) fn of<'a>(replicas: impl Iterator<Item = &'a Replica>, now: Instant) -> Self {
         let mut health = Self::default();
         for replica in replicas {
+            health.divergences.add(replica.divergences(now));
             if let Some(damage) = replica.damage() {
                 health.damage.insert(replica.group(), (damage.clone(), !replica.is_damaged()));
             }

@@ -104,7 +104,7 @@ impl SharedLane {
         }
         let gauges = self.gauges();
         *gauges.keyspaces() = keyspaces;
-        gauges.set_health(LaneHealth::of(lane.replicas()));
+        gauges.set_health(LaneHealth::of(lane.replicas(), now));
         gauges.hears_writes.store(!lane.is_idle(now), Ordering::Relaxed);
         // Lanes share the disk.
         self.pacing_bypass.set(self.shared.gauges.iter().all(|lane| !lane.hears_writes.load(Ordering::Relaxed)));

@@ -574,6 +574,13 @@ impl Node {
         self.undurable.is_none() && log.unstable_entries().is_empty() && log.unstable_snapshot().is_none()
     }
 
+    /// Whether this leader could win its term a second time after a crash, and then write other entries. A single voter wins before
+    /// its vote is durable, so its learners must get no entry until then.
+    pub fn may_forget_term(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        !self.holds_own_term() && self.voters().count() == 1 && !log.match_term(log.persisted, self.term())
+    }
+
     /// Returns the term and the vote, which must outlast the replica.
     pub fn tombstone(&self) -> Tombstone {
         let HardState { term, vote, .. } = self.raw.raft.hard_state();

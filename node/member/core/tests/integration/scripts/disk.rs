@@ -16,6 +16,8 @@ pub struct Disk {
     pub wal: Vec<Vec<GroupWrite>>,
     waiting: VecDeque<Waiting>,
     checkpoint: Option<Checkpoint>,
+    /// An earlier state and WAL.
+    copy: Option<(MemoryState, Vec<Vec<GroupWrite>>)>,
 }
 
 enum Waiting {
@@ -77,6 +79,17 @@ impl Disk {
     pub fn drop_wal(&mut self) -> Result<(), String> {
         let checkpoint = self.checkpoint.take().ok_or("there is no checkpoint in progress")?;
         self.wal.drain(..checkpoint.base_at.ok_or("the base is not durable yet")?);
+        Ok(())
+    }
+
+    /// Copies the durable data.
+    pub fn save(&mut self) {
+        self.copy = Some((self.state.clone(), self.wal.clone()));
+    }
+
+    /// Replaces the durable data with the copy.
+    pub fn revert(&mut self) -> Result<(), String> {
+        (self.state, self.wal) = self.copy.take().ok_or("the volume was not saved")?;
         Ok(())
     }
 

@@ -33,6 +33,7 @@
 //! forget-map N                       a member that is down has only the first map left
 //! groups                             voters and learners, according to each leader
 //! wipe N                             a member that is down loses its disk, and its map
+//! save-volume N     revert-volume N  copies the disk; crashes the member, and replaces its disk with that copy
 //! evict N yes|no                     the member refuses leadership, or accepts it again
 //! fill N COUNT BYTES                 puts keys fill-0, fill-1, … with values of BYTES, one per round, and stabilizes
 //! deliver 1->2 [COUNT]               up to COUNT messages of a link, in one round
@@ -66,6 +67,7 @@ use annulus_core::map::policy;
 use annulus_core::map::{Assignment, Command, Intent, Map};
 use annulus_core::moment::Coordinator;
 use annulus_core::partition::{Consistency, lock};
+use annulus_core::replica::Divergences;
 
 use super::arguments::{Arguments, Result, duration};
 use super::world::{Packet, World};
@@ -220,6 +222,11 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
             let member = world.members.get_mut(&number).filter(|member| member.lane.is_none());
             let member = member.ok_or("it is not down")?;
             (member.disk, member.map) = Default::default();
+        }
+        "save-volume" => world.members.get_mut(&number).ok_or("there is no such member")?.disk.save(),
+        "revert-volume" => {
+            world.crash(number);
+            world.members.get_mut(&number).ok_or("there is no such member")?.disk.revert()?;
         }
         "gossip" => world.gossip(number),
         "forget-map" => {
@@ -532,6 +539,12 @@ fn status(world: &World) -> Vec<String> {
                 trace::position(replica.applied())
             ));
         }
+        let found: Divergences = lane.replicas().map(|replica| replica.divergences(member.now)).sum();
+        for (group, divergence) in &found.groups {
+            let outvoted = if divergence.is_outvoted { ", and is outvoted" } else { "" };
+            lines.push(format!("{number}: {group} has diverged at {}{outvoted}", divergence.index));
+        }
+        lines.extend(found.must_yield().then(|| format!("{number} must yield")));
     }
     lines
 }

@@ -345,6 +345,7 @@ pub fn peer_message() -> impl Strategy<Value = PeerMessage> {
             1 => (stream(), any::<u32>()).prop_map(|(stream, next)| Body::ChunkAck { stream, next }),
             2 => report().prop_map(Body::Report),
     1 => position().prop_map(Body::Applied),
+    1 => any::<(u64, bool)>().prop_map(|(index, has_majority)| Body::Diverged { index, has_majority }),
     1 => checks::message(),
         ];
     (any::<u32>(), body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
