@@ -79,6 +79,9 @@ pub struct Integrity {
     /// Present if acknowledged writes were lost, until a user deletes the file `lost-writes` in its folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_writes: Option<LostWrites>,
+    /// The running clones of other members that this member rejects. At most 64.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clones: Vec<ClonedMember>,
 }
 
 impl Integrity {
@@ -89,6 +92,7 @@ impl Integrity {
             found_ms,
             repaired,
         };
+        let clone = |api::ClonedMember { name, peer_address }| ClonedMember { name, peer_address };
         let quarantine = |api::Quarantine { folder, reason, found_ms, rejoins, .. }| Quarantine {
             folder,
             reason,
@@ -101,6 +105,7 @@ impl Integrity {
             damage: body.damage.into_iter().map(damage).collect(),
             disputed: body.disputed,
             quarantine: body.quarantine.map(quarantine),
+            clones: body.clones.into_iter().map(clone).collect(),
             lost_writes: body.lost_writes.map(|api::LostWrites { reason, folder, yields }| LostWrites {
                 reason,
                 folder,
@@ -120,6 +125,16 @@ pub struct LostWrites {
     pub folder: Option<String>,
     /// Whether this member will set its volume aside as soon as all other members run.
     pub yields: bool,
+}
+
+/// A second process that runs on a copy of a member's volume.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct ClonedMember {
+    /// Name of the member.
+    pub name: String,
+    /// The address that the clone advertises.
+    pub peer_address: String,
 }
 
 /// Damage of one replica.

@@ -84,3 +84,50 @@ async fn the_writes_that_an_old_volume_has_lost_are_reported_and_kept() {
     store.start(1);
     assert_eq!(local_values(&store, 1).await, ["lost"; KEYS]);
 }
+
+#[tokio::test]
+async fn a_clone_is_reported_and_gets_no_link_but_a_moved_member_does() {
+    let mut store = Store::with_partitions(3, 4).await;
+    let clone = store.add_node("node-1", "").await;
+    store.kill(clone);
+    store.end(0).await;
+    copy_volume(store.data(0), store.data(clone));
+    store.start(0);
+    until_whole(&mut store, &ALL).await;
+    store.start(clone);
+    store.until_logged(clone, "this process is a clone").await;
+    let ready = Http::default().get(&store.spec(clone).client_address, "/readyz").await.unwrap();
+    assert!(ready.status == 503 && ready.text().contains("is a clone"), "{}", ready.text());
+    store.until_logged(2, "stop the clone").await;
+    let (text, address) = (until_status(&store, 0).await, store.spec(clone).peer_address.clone());
+    assert!(text.contains(&format!("A clone of node-1 runs with the peer address {address}")), "{text}");
+
+    // The new process of node-2 has never seen the original.
+    store.kill(0);
+    store.kill(1);
+    store.start(1);
+    until("node-2 rejects the clone", WAIT_LIMIT, async || integrity(&store, 1).await?.get("clones").map(drop)).await;
+    write(&store, 1, "key", "x").await;
+    store.change_ports(0);
+    store.start(0);
+    store.until_ready(0).await;
+    for log in [store.log(1), store.log(2)] {
+        assert!(!log.lines().any(|line| line.contains("link up") && line.contains(&address)), "{log}");
+    }
+    store.kill(clone);
+    until("the report ends", WAIT_LIMIT, async || integrity(&store, 2).await.filter(|it| it["clones"].is_null())).await;
+}
+
+#[tokio::test]
+async fn a_member_can_move_while_its_old_connections_are_open() {
+    let mut store = Store::with_partitions(3, 4).await;
+    let moved = store.add_node("node-1", "").await;
+    store.kill(moved);
+    until_whole(&mut store, &ALL).await;
+    store.set_paused(0, true);
+    copy_volume(store.data(0), store.data(moved));
+    store.start(moved);
+    store.until_ready(moved).await;
+    write(&store, moved, "key", "x").await;
+    assert!([1, 2, moved].iter().all(|index| !store.log(*index).contains("two processes")));
+}

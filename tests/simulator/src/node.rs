@@ -557,7 +557,9 @@ impl Member {
                 }
                 Item::Hello(hello) => self.on_hello(from, hello, env),
                 Item::SupportedLevel(level) => self.store_supported_level(from, level),
-                Item::Advertised(_) | Item::Handover => unreachable!("the simulator has no addresses or connections"),
+                Item::Advertised(_) | Item::Handover | Item::Claim(_) => {
+                    unreachable!("the simulator has no addresses or connections")
+                }
                 Item::Map(map) => {
                     let map = Map::decode(map).expect("the map is valid");
                     self.take_map(&Arc::new(map), env);

@@ -179,6 +179,12 @@ impl Findings {
         disputed
     }
 
+    /// Returns the name of each cloned member, and the peer address of its clone.
+    fn clones(&self) -> BTreeSet<(&str, &str)> {
+        let clones = self.0.iter().flat_map(|report| &report.integrity).flat_map(|integrity| &integrity.clones);
+        clones.map(|clone| (clone.name.as_str(), clone.peer_address.as_str())).collect()
+    }
+
     /// Summarizes lost writes, the damage that is not repaired, and the disputed partitions. `None` if there are none.
     pub fn problem(&self) -> Option<String> {
         let damaged: Vec<&str> = self.0.iter().filter(|it| it.is_damaged()).map(|it| it.name.as_str()).collect();
@@ -208,6 +214,13 @@ impl Findings {
         }
         paragraphs.extend(self.0.iter().filter_map(|report| lost_volume(report, platform)));
         paragraphs.extend(self.0.iter().filter_map(repaired));
+        paragraphs.extend(self.clones().into_iter().map(|(name, address)| {
+            format!(
+                "A clone of {name} runs with the peer address {}. The store rejects it. Stop that process. See \
+                 docs/operations.md#cloned-members",
+                escape_line(address.as_bytes())
+            )
+        }));
         paragraphs
     }
 
@@ -223,10 +236,11 @@ impl Findings {
         let disputed = disputed.map(|(partition, members)| json!({"partition": partition, "members": members}));
         let empty = self.0.iter().filter(|it| it.presence == Presence::Empty).map(|it| &it.name);
         let lost_writes = self.0.iter().filter_map(|it| Some(with_member(it, json!(it.lost_writes()?))));
+        let clones = self.clones().into_iter().map(|(name, address)| json!({"member": name, "peer_address": address}));
         json!({
             "checked_ms": self.checked_ms(), "damage": damage.collect::<Vec<_>>(), "disputed": disputed.collect::<Vec<_>>(),
             "quarantines": quarantines.collect::<Vec<_>>(), "empty_members": empty.collect::<Vec<_>>(),
-            "lost_writes": lost_writes.collect::<Vec<_>>(),
+            "lost_writes": lost_writes.collect::<Vec<_>>(), "clones": clones.collect::<Vec<_>>(),
         })
     }
 }

@@ -26,6 +26,7 @@ use annulus_types::id::{ClusterId, GroupId, MemberId};
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
+use crate::clones::Claim;
 use crate::codec::{Codec, Error, Reader, Result, Writer, encodings};
 use crate::health::Vitals;
 use crate::map::level;
@@ -72,6 +73,8 @@ pub enum Item {
     /// A message between two replicas of a group.
     Group(PeerMessage),
     Forward(Forward),
+    /// Concerns only its own connection, and is never relayed.
+    Claim(Claim),
     /// The response to the `Forward` with this ticket.
     Forwarded {
         ticket: Ticket,
@@ -147,6 +150,7 @@ encodings! {
         10 => Vitals(vitals: Box<Vitals>), // This and the next two: from format level 16.
         11 => Relay { to: MemberId, frame: Bytes },
         12 => Relayed { from: MemberId, frame: Bytes },
+        14 => Claim(claim: Claim), // From format level 16.
     }
     struct Hello { cluster: ClusterId, from: MemberId, to: MemberId, epoch: u64 }
     struct Ticket { life: u64, number: u64 }

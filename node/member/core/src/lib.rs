@@ -21,6 +21,7 @@
 
 pub mod bugs;
 pub mod changes;
+pub mod clones;
 pub mod codec;
 pub mod flow;
 #[cfg(test)]

@@ -26,6 +26,9 @@ pub struct Integrity {
     /// Present if acknowledged writes were lost, until a user deletes the file `lost-writes` in its folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_writes: Option<LostWrites>,
+    /// The running clones of other members that this member rejects. At most 64.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clones: Vec<ClonedMember>,
 }
 
 /// Replicas whose logs have diverged, usually because a member has run on an old copy of its volume.
@@ -38,6 +41,16 @@ pub struct LostWrites {
     pub folder: Option<String>,
     /// Whether this member will set its volume aside as soon as all other members run.
     pub yields: bool,
+}
+
+/// A second process that runs on a copy of a member's volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ClonedMember {
+    /// Name of the member.
+    pub name: String,
+    /// The address that the clone advertises.
+    pub peer_address: String,
 }
 
 /// Damage of one replica.

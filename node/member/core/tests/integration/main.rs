@@ -1,6 +1,7 @@
 //! The core through its public interface: golden traces, random runs, and stored formats.
 
 mod balance;
+mod clones;
 mod codec;
 // The operator's tests also use this model.
 #[path = "../groups/mod.rs"]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
-use annulus_api::check::{Damage, Integrity, MAX_LISTED, Quarantine};
+use annulus_api::check::{ClonedMember, Damage, Integrity, MAX_LISTED, Quarantine};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -16,7 +16,7 @@ use super::lost_writes;
 use super::polled::Polled;
 use super::quarantine::{self, SetAside};
 use crate::config::{Config, OnDamage};
-use crate::runtime::{LaneGauges, LaneHealth, Shared};
+use crate::runtime::{Clock, LaneGauges, LaneHealth, Shared};
 
 /// Longest reason in a status, in characters. Other members read a status only up to a limit.
 const MAX_REASON_CHARS: usize = 400;
@@ -25,6 +25,7 @@ const MAX_REASON_CHARS: usize = 400;
 #[derive(Debug, Clone)]
 pub struct IntegrityReader {
     shared: Arc<Shared>,
+    clock: Clock,
     set_aside: Polled<Option<SetAside>>,
     with_lost_writes: Polled<Option<(PathBuf, String)>>,
     on_damage: OnDamage,
@@ -32,13 +33,14 @@ pub struct IntegrityReader {
 }
 
 impl IntegrityReader {
-    pub(super) fn new(config: &Config, shared: &Arc<Shared>) -> Self {
+    pub(super) fn new(config: &Config, shared: &Arc<Shared>, clock: Clock) -> Self {
         let (shared, data) = (Arc::clone(shared), config.data.clone());
         let set_aside = Polled::start(move || quarantine::latest(&data));
         let data = config.data.clone();
         let with_lost_writes = Polled::start(move || quarantine::with_lost_writes(&data));
         Self {
             shared,
+            clock,
             set_aside,
             with_lost_writes,
             on_damage: config.on_damage,
@@ -52,6 +54,15 @@ impl IntegrityReader {
         integrity.damage.truncate(MAX_LISTED);
         integrity.disputed.truncate(MAX_LISTED);
         integrity
+    }
+
+    fn clones(&self) -> Vec<ClonedMember> {
+        let Some(map) = self.shared.map() else { return Vec::new() };
+        let processes = self.shared.processes();
+        let clones = processes.clones(self.clock.now()).filter_map(|(member, address)| {
+            Some(ClonedMember { name: map.member(member)?.name.clone(), peer_address: shortened(address) })
+        });
+        clones.take(MAX_LISTED).collect()
     }
 
     fn read(&self) -> Integrity {
@@ -72,6 +83,7 @@ impl IntegrityReader {
             damaged: damage.iter().map(|damage| u32::from(!damage.repaired)).sum(),
             damage,
             disputed,
+            clones: self.clones(),
             lost_writes: lost_writes::status(&self.shared, self.with_lost_writes.get(), self.on_damage),
             quarantine: self.set_aside.get().map(|SetAside { folder, reason, found }| Quarantine {
                 folder: folder.display().to_string(),

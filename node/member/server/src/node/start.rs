@@ -284,7 +284,7 @@ async fn serve(
         security: Arc::clone(&security),
     };
     start_monitor(&peers)?;
-    let integrity = IntegrityReader::new(&config, &shared);
+    let integrity = IntegrityReader::new(&config, &shared, clock);
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security, integrity };
     let resources = resources(&config, &parts, info)?;
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });

@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use super::claims::Claimant;
 use super::{KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
 use crate::security::audit::Event;
 use crate::security::handshake::Transport;
@@ -132,6 +133,10 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
     if transport != Transport::Plain {
         peers.security.note_tls_peer();
     }
+    let mut claimant = Claimant::new(peers, hello.from);
+    if !timeout(HELLO_TIMEOUT, claimant.admit(&mut stream, &items)).await.map_err(std::io::Error::from)?? {
+        return Ok(());
+    }
     let own_level = FrameWriter::with_level().finish();
     timeout(HELLO_TIMEOUT, send(&mut stream, &own_level)).await.map_err(std::io::Error::from)??;
     tracing::debug!(from = %hello.from, "peer connected");
@@ -146,6 +151,9 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
         if matches!(items[..], [Item::Handover]) {
             peers.links.closed_by(hello.from);
             return Ok(());
+        }
+        if let Err(error) = claimant.check(&mut stream, &items).await {
+            break error.into();
         }
         supported = supported_level(&items).or(supported);
         // Without a map, this member has no replicas that could receive messages.

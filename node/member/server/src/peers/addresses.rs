@@ -71,6 +71,11 @@ impl Addresses {
         contact.connected.notify_one();
     }
 
+    /// Returns the peer address that a member has advertised last.
+    pub fn advertised(&self, member: MemberId) -> Option<String> {
+        Some(self.contacts().get(&member)?.advertised.as_ref()?.peer_address.clone())
+    }
+
     /// Records the address of the current link to a member, or `None` if the link is down.
     pub fn set_link(&self, member: MemberId, address: Option<&str>) {
         self.contacts().entry(member).or_default().link = address.map(str::to_owned);

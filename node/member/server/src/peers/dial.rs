@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_core::clones::PROCESS_LEVEL;
 use annulus_core::flow::payload::LARGE_BYTES;
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES};
 use annulus_core::id::MemberId;
@@ -24,8 +25,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use super::{ADVERTISED_LEVEL, KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
-use crate::runtime::{LinkState, QueuedFrame};
+use super::{ADVERTISED_LEVEL, KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, claims, describe, send};
+use crate::runtime::{IS_CLONE, LinkState, QueuedFrame};
 use crate::security::handshake;
 use annulus_net::names;
 
@@ -102,6 +103,7 @@ pub async fn dial(peers: Peers, member: MemberId) {
                 let error = tokio::select! {
                     error = run_link(accepted, &mut frames, &state, &peers, member) => error,
                     () = moved_away(&mut maps, &peers, member, &in_map, &address) => io::Error::other("the member was removed or has a new address in the map"),
+                    () = restarted_elsewhere(&peers, member, &address) => io::Error::other("the member has restarted with another address"),
                 };
                 state.set_connected(false);
                 peers.addresses.set_link(member, None);
@@ -154,6 +156,24 @@ async fn moved_away(
         }
     }
     std::future::pending().await
+}
+
+/// Waits until the member advertises a new address other than that of the link. A frozen process would keep the link open.
+async fn restarted_elsewhere(peers: &Peers, member: MemberId, link: &str) {
+    let mut known = None;
+    loop {
+        let advertised = peers.addresses.advertised(member);
+        // Below that level, the new address may be that of a clone.
+        if known.is_some()
+            && advertised != known
+            && advertised.as_deref() != Some(link)
+            && peers.level() >= PROCESS_LEVEL
+        {
+            return;
+        }
+        known = advertised;
+        sleep(KEEPALIVE_INTERVAL).await;
+    }
 }
 
 /// The reason why a link could not be established.
@@ -262,6 +282,9 @@ async fn greet(peers: &Peers, member: MemberId, stream: TcpStream, is_hint: bool
     let (cluster, from, epoch) = (map.cluster, peers.shared.member, map.epoch);
     frame.push(&Item::Hello(Hello { cluster, from, to: member, epoch }));
     frame.push(&Item::Map(map.encode()));
+    if map.level >= PROCESS_LEVEL {
+        frame.push(&claims::own(peers));
+    }
     timeout(WRITE_TIMEOUT, send(&mut stream, &frame.finish())).await??;
     let received = first_response(peers, &mut stream, is_hint).await?;
     Ok((stream, received))
@@ -278,7 +301,7 @@ async fn first_response(peers: &Peers, stream: &mut Stream, is_hint: bool) -> io
     if peers.level() == 0 && !is_hint {
         return Ok(received);
     }
-    match timeout(waits, stream.read_buf(&mut received)).await {
+    match timeout(waits, claims::read_acceptance(peers, stream, &mut received)).await {
         Ok(Ok(0)) => Err(closed(peers, 0)),
         Ok(Ok(_)) => Ok(received),
         Ok(Err(error)) => Err(error),
@@ -359,7 +382,7 @@ async fn send_frames(
         push(&mut batch, state, FrameWriter::with_level());
     }
     // The first tick of `due` completes immediately.
-    let mut has_advertised = false;
+    let (mut has_advertised, mut has_claimed) = (false, false);
     let mut due = interval(KEEPALIVE_INTERVAL);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -388,7 +411,13 @@ async fn send_frames(
                 if supported < level && since.elapsed() >= LEVEL_TIMEOUT {
                     return Err(io::Error::other(OlderRelease { supported, level }));
                 }
+                if peers.shared.is_clone() {
+                    return Err(io::Error::other(IS_CLONE));
+                }
                 let mut frame = FrameWriter::default();
+                if level >= PROCESS_LEVEL && !std::mem::replace(&mut has_claimed, true) {
+                    frame.push(&claims::own(peers));
+                }
                 if !has_advertised && level >= ADVERTISED_LEVEL {
                     frame.push(&Item::Advertised(peers.addresses.own().clone()));
                     has_advertised = true;

@@ -21,11 +21,13 @@
 
 pub mod accept;
 mod addresses;
+mod claims;
 pub mod dial;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_core::clones::Claim;
 use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item, read_header, read_payload};
 use annulus_core::health::Path;
 use annulus_core::id::MemberId;
@@ -37,7 +39,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
-use crate::runtime::{Clock, IoLanes, LaneInput, LinkState, Links, ReplyQueue, ReplyTo, Shared, thread_of};
+use crate::runtime::{Clock, IS_CLONE, IoLanes, LaneInput, LinkState, Links, ReplyQueue, ReplyTo, Shared, thread_of};
 use crate::security::Security;
 
 pub use addresses::Addresses;
@@ -126,7 +128,7 @@ impl Peers {
                 Item::Advertised(advertised) => self.addresses.store_advertised(from, advertised),
                 Item::Hello(_) => tracing::warn!(%from, "ignoring a second hello on a link"),
                 // `accept` has read it.
-                Item::SupportedLevel(_) | Item::Handover => {}
+                Item::SupportedLevel(_) | Item::Handover | Item::Claim(_) => {}
             }
         }
         for (lane, messages) in batches.into_iter().enumerate() {
@@ -186,11 +188,24 @@ impl Peers {
             for item in read_payload(payload, checksum).unwrap_or_default() {
                 match item {
                     Item::SupportedLevel(level) => link.set_supported_level(level),
+                    Item::Claim(claim) => {
+                        if let Some(response) = self.respond_to(claim) {
+                            self.links.send(from, response);
+                        }
+                    }
                     Item::Map(map) => self.offer_map(from, map),
                     _ => {}
                 }
             }
         }
+    }
+
+    /// Handles a claim of the accepting side of a link, and returns the response.
+    fn respond_to(&self, claim: Claim) -> Option<Bytes> {
+        if claim == Claim::Rejected && !std::mem::replace(&mut self.shared.processes().is_clone, true) {
+            tracing::error!("{IS_CLONE}");
+        }
+        matches!(claim, Claim::Challenge(_)).then(|| claim_frame(claim))
     }
 
     /// Notifies lanes and waiting requests that a link to or from a member is down.
@@ -207,6 +222,12 @@ impl Peers {
             queue.link_lost(member);
         }
     }
+}
+
+fn claim_frame(claim: Claim) -> Bytes {
+    let mut frame = FrameWriter::default();
+    frame.push(&Item::Claim(claim));
+    frame.finish()
 }
 
 /// Describes an I/O error for the log. For a closed connection, rustls has a long message about `close_notify`.

@@ -51,4 +51,4 @@ pub use lane::{LaneSetup, spawn};
 pub use links::{LinkQueue, LinkState, Links, QueuedFrame};
 pub use messages::{Found, LaneFailure, LaneInput, RecoveryStep, ReplyTo};
 pub use replies::{ReplyBatch, ReplyQueue, Waiters, Waiting, WaitsFor, thread_of};
-pub use shared::{LaneGauges, Shared};
+pub use shared::{IS_CLONE, LaneGauges, Shared};

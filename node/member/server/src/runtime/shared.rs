@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use annulus_core::clones::Processes;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::LeaderChange;
 use annulus_core::map::{MAX_PARTITIONS, Map};
@@ -18,6 +19,10 @@ use super::health::LaneHealth;
 use super::store_health::StoreHealth;
 use crate::router::ReportedLeaders;
 
+/// The reason why a clone has no links, and is not ready.
+pub const IS_CLONE: &str = "this process is a clone: two processes have run with copies of one volume, and the store uses the \
+    other one; stop this one, or restart it if the other one is permanently gone";
+
 /// This member's identity, the newest map, the cached leaders, and the gauges of the lanes.
 #[derive(Debug)]
 pub struct Shared {
@@ -28,6 +33,7 @@ pub struct Shared {
     pub lanes: usize,
     map: watch::Sender<Option<Arc<Map>>>,
     phase: Mutex<Phase>,
+    processes: Mutex<Processes>,
     pub leaders: LeaderCache,
     pub health: StoreHealth,
     reported_leaders: Mutex<ReportedLeaders>,
@@ -116,6 +122,7 @@ impl Shared {
             map: watch::Sender::new(None),
             phase: Mutex::default(),
             health: StoreHealth::new(member),
+            processes: Mutex::default(),
             leaders: LeaderCache::new(MAX_PARTITIONS as usize + 1),
             reported_leaders: Mutex::new(ReportedLeaders::new(Duration::ZERO)),
             gauges: (0..lanes).map(|_| LaneGauges::default()).collect(),
@@ -158,6 +165,16 @@ impl Shared {
         *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
     }
 
+    /// The processes of other members that are connected to this one.
+    pub fn processes(&self) -> MutexGuard<'_, Processes> {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether another member has rejected this process as a clone.
+    pub fn is_clone(&self) -> bool {
+        self.processes().is_clone
+    }
+
     /// The lane that a group is in.
     pub fn lane_of(&self, group: GroupId) -> usize {
         group.0 as usize % self.lanes
@@ -197,5 +214,6 @@ impl Shared {
         let serving = *self.health.serving();
         serving.can_serve(self.member, self.map().as_deref(), self.voters(now), self.phase())
             && self.health.monitor().obstacle(now).is_none()
+            && !self.is_clone()
     }
 }

@@ -39,7 +39,7 @@ use crate::causes::with_causes;
 use crate::config::Config;
 use crate::map_file;
 use crate::router::{BootstrapError, DiskSpace, NodeStatus};
-use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, RecoveryStep, Shared};
+use crate::runtime::{Clock, IS_CLONE, LaneGauges, LaneHandle, LaneInput, Links, RecoveryStep, Shared};
 
 /// Retry interval when the inbox of a lane is full.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
@@ -391,6 +391,7 @@ impl Membership {
         let can_serve = shared.can_serve(now) && !is_stopping;
         let fault = shared.health.monitor().obstacle(now).map(|fault| faults::describe("this member", fault));
         let mut not_ready: Vec<String> = readiness::phase_obstacle(phase).or(fault).or(unsettled).into_iter().collect();
+        not_ready.extend(shared.is_clone().then(|| IS_CLONE.to_owned()));
         if is_stopping {
             not_ready.push("this member is stopping".to_owned());
         }
