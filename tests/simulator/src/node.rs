@@ -720,6 +720,7 @@ fn show(message: &PeerMessage) -> String {
             format!("{group} chunk {} of {:?}, {} records", chunk.number, chunk.stream, chunk.records.len())
         }
         Body::ChunkAck { stream, next } => format!("{group} chunk {next} of {stream:?} is wanted"),
+        Body::Lineage(_) => format!("{group} lineage"),
         Body::Diverged { index, .. } => format!("{group} has diverged at {index}"),
         Body::Applied(position) => format!("{group} has applied {position:?}"),
         Body::Check { index, report } => format!("{group} check at {index}: {report:?}"),

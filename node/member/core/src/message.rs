@@ -84,6 +84,8 @@ pub enum Body {
         /// Whether the sender leads a majority without the receiver.
         has_majority: bool,
     },
+    /// The terms of the entries in the snapshot that follows (see `docs/storage.md`). Only from format level 16.
+    Lineage(Bytes),
 }
 
 /// Identifies one transfer of a snapshot.
@@ -128,6 +130,7 @@ encodings! {
         7 => Check { index: u64, report: check::Report },
         8 => Report(report: ReportWith<Present<Usage>>),
         9 => Diverged { index: u64, has_majority: bool },
+        10 => Lineage(lineage: Bytes),
     }
     struct ChunkWith<C: Codec<Configuration>> for Chunk {
         stream: Stream, number: u32, records: Vec<(Bytes, Bytes)>, last: Option<C>,

@@ -450,7 +450,7 @@ impl<S: State> Lane<S> {
         let group = message.group;
         let entries = match &message.body {
             Body::Raft { message, .. } => !message.entries.is_empty(),
-            Body::Chunk(_) | Body::Diverged { .. } => false,
+            Body::Chunk(_) | Body::Diverged { .. } | Body::Lineage(_) => false,
             Body::ChunkAck { .. } | Body::Report(_) | Body::Applied(_) | Body::Check { .. } => false,
         };
         let is_unknown_member = self.map.as_ref().is_some_and(|map| map.member(from).is_none());

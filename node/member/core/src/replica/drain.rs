@@ -143,7 +143,7 @@ impl Replica {
         self.checks.snapshot_installed();
         self.records.load_next_table(cx.state)?;
         self.node.install(snapshot.position, snapshot.configuration.clone());
-        self.comparison.note_applied(&self.node);
+        self.comparison.snapshot_installed(&self.node);
         self.watchers.restart_history(&self.node);
         self.requests.snapshot_installed(snapshot.position, cx.round);
         Ok(())

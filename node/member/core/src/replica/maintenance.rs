@@ -135,7 +135,14 @@ impl Replica {
             return Ok(false);
         }
         let purpose = self.snapshot_purpose(cx.now);
+        let (first, was_queued) = (sends.len(), self.outgoing_snapshots.index_for(to).is_none());
         let sent = self.outgoing_snapshots.take_chunks(cx, &mut self.node, self.records.table(), to, purpose, sends);
+        if was_queued
+            && self.outgoing_snapshots.index_for(to).is_some()
+            && let Some(message) = self.comparison.introduce_snapshot(&self.node)
+        {
+            sends.insert(first, (to, message));
+        }
         Ok(self.records.unless_damaged(sent, cx.state)?.unwrap_or_default())
     }
 }

@@ -32,6 +32,7 @@ impl Replica {
                 }
             }
             Body::Check { index, report } => self.checks.take_report(cx, node, from, index, report),
+            Body::Lineage(lineage) => self.comparison.expect_snapshot(lineage),
             Body::Diverged { index, has_majority: true } => self.comparison.take_verdict(cx.now, from, index),
             Body::Diverged { index, .. } => self.comparison.take_report(cx, node, &self.leadership, from, index),
         }

@@ -207,7 +207,7 @@ fn weight_of_message(message: &PeerMessage) -> usize {
             let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
             1 + bytes / BYTES_PER_WEIGHT
         }
-        Body::Applied(_) | Body::Check { .. } | Body::Diverged { .. } => 1,
+        Body::Applied(_) | Body::Check { .. } | Body::Diverged { .. } | Body::Lineage(_) => 1,
         Body::Chunk(_) | Body::ChunkAck { .. } | Body::Report(_) => HEAVY,
     }
 }

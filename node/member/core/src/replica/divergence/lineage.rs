@@ -104,6 +104,16 @@ impl Lineage {
         Ok(lineage)
     }
 
+    /// Encodes the lineage for the receiver of a snapshot.
+    pub fn encode(&self) -> Bytes {
+        encode(self)
+    }
+
+    /// Decodes the lineage of a snapshot.
+    pub fn decode(bytes: Bytes) -> codec::Result<Self> {
+        decode(bytes)
+    }
+
     /// Writes the record for the next checkpoint.
     pub fn store(&self, state: &mut dyn State, group: GroupId) {
         state.put(TableId::LINEAGES, key(group), encode(self));

@@ -29,6 +29,7 @@ pub mod lineage;
 use std::collections::BTreeMap;
 
 use annulus_types::id::{GroupId, MemberId};
+use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::bugs::{Bug, planted};
@@ -93,6 +94,8 @@ pub struct LogComparison {
     /// The terms of the applied entries.
     lineage: Lineage,
     is_stored: bool,
+    /// The lineage of the snapshot that this replica receives.
+    incoming: Option<Lineage>,
     /// Whether the last message of a leader had an outline.
     is_asked: bool,
     /// The latest finding, and its time.
@@ -105,13 +108,32 @@ impl LogComparison {
     /// Loads the lineage of a replica that starts.
     pub fn load(node: &Node, state: &dyn State) -> Result<Self, Error> {
         let lineage = Lineage::load(state, node.group(), node.applied())?;
-        Ok(Self { lineage, is_stored: false, is_asked: false, found: None, outvoted: None })
+        Ok(Self { lineage, is_stored: false, incoming: None, is_asked: false, found: None, outvoted: None })
     }
 
-    /// Adds the entry or the snapshot that was just applied to the lineage.
+    /// Adds the entry that was just applied to the lineage.
     pub fn note_applied(&mut self, node: &Node) {
         let applied = node.applied();
         self.is_stored &= !self.lineage.push(applied, || node.log().at(applied.index).map(|entry| &entry.data));
+    }
+
+    /// Returns the message that precedes a snapshot. Without it, the receiver could not compare the entries that it skips.
+    pub fn introduce_snapshot(&self, node: &Node) -> Option<PeerMessage> {
+        (node.format_level() >= LINEAGE_LEVEL)
+            .then(|| PeerMessage { group: node.group(), body: Body::Lineage(self.lineage.encode()) })
+    }
+
+    /// Keeps the lineage of a snapshot until that is installed.
+    pub fn expect_snapshot(&mut self, lineage: Bytes) {
+        self.incoming = Lineage::decode(lineage).ok();
+    }
+
+    /// Continues with the lineage of the snapshot, or with a gap if that message was lost.
+    pub fn snapshot_installed(&mut self, node: &Node) {
+        match self.incoming.take().filter(|lineage| lineage.last() == node.applied()) {
+            Some(lineage) => (self.lineage, self.is_stored) = (lineage, false),
+            None => self.note_applied(node),
+        }
     }
 
     /// Stores a lineage that has changed. The record of the group has its last index.

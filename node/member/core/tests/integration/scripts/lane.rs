@@ -180,6 +180,16 @@ pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Resu
         }
         "deliver" | "drop" | "copy" | "cut" | "lose" | "heal" => return links(world, command, arguments),
         "tick" | "pause" | "wake" | "run" | "campaign" => return time(world, command, arguments),
+        "save-volume" | "revert-volume" => {
+            let number: u64 = arguments.number("a member")?;
+            let disk = &mut world.members.get_mut(&number).ok_or("there is no such member")?.disk;
+            if command == "save-volume" {
+                disk.save();
+            } else {
+                disk.revert()?;
+                world.crash(number);
+            }
+        }
         "stabilize" => world.stabilize(),
         "quiet" | "loud" => world.quiet = command == "quiet",
         "bootstrap" => {
@@ -222,11 +232,6 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
             let member = world.members.get_mut(&number).filter(|member| member.lane.is_none());
             let member = member.ok_or("it is not down")?;
             (member.disk, member.map) = Default::default();
-        }
-        "save-volume" => world.members.get_mut(&number).ok_or("there is no such member")?.disk.save(),
-        "revert-volume" => {
-            world.crash(number);
-            world.members.get_mut(&number).ok_or("there is no such member")?.disk.revert()?;
         }
         "gossip" => world.gossip(number),
         "forget-map" => {

@@ -254,6 +254,7 @@ pub fn message(message: &PeerMessage) -> String {
         }
         Body::Report(status) => report(status),
         Body::Check { index, report } => format!("check at {index}: {report:?}"),
+        Body::Lineage(_) => "lineage".to_owned(),
         Body::Diverged { index, has_majority } => format!("diverged at {index}, majority: {has_majority}"),
         Body::Applied(applied) => format!("applied {}", position(*applied)),
     };
