@@ -85,8 +85,10 @@ impl Peers {
         let mut down = Vec::new();
         for id in map.members.iter().map(|member| member.id).filter(|id| *id != own) {
             let peer = self.0.entry(id).or_default();
-            peer.is_connected = is_connected(id);
-            if peer.is_connected && !peer.vitals.disconnected.contains(&own) {
+            let was_connected = std::mem::replace(&mut peer.is_connected, is_connected(id));
+            // The vitals of a member that has just started can be older than its connections.
+            let has_started = !was_connected && peer.relayed_since.is_none();
+            if peer.is_connected && (has_started || !peer.vitals.disconnected.contains(&own)) {
                 (peer.down_since, peer.relay, peer.relayed_since) = (None, None, None);
             } else if now.since(*peer.down_since.get_or_insert(now)) >= RELAY_AFTER {
                 down.push(id);

@@ -146,6 +146,17 @@ fn a_cut_link_has_a_relay_until_it_is_up_or_its_other_end_is_lost() {
 }
 
 #[test]
+fn the_requests_on_a_new_connection_survive_older_vitals() {
+    let mut store = Store::new();
+    store.cut = vec![[1, 2], [2, 3]];
+    store.run(5000, [Sample::default(); 3]);
+    let (monitor, now) = (&mut store.monitors[0], store.now);
+    monitor.receive(now, id(2), Path::Direct, Vitals { disconnected: vec![id(1)], ..Vitals::default() });
+    monitor.receive(now, id(3), Path::Direct, Vitals::default());
+    assert_eq!(monitor.sample(now, Sample::default(), &store.map, |_| true).lost, []);
+}
+
+#[test]
 fn older_releases_get_no_vitals() {
     let map = Map { level: HEALTH_LEVEL - 1, ..map(1, 1, &[1, 2, 3]) };
     assert_eq!(Monitor::new(id(1)).sample(Instant(1), syncs(1), &map, |_| true), Update::default());
