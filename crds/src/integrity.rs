@@ -23,6 +23,19 @@ pub struct IntegrityStatus {
     /// Damaged volumes whose files were set aside. An entry remains until its folder is deleted. At most 128.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quarantines: Vec<QuarantineStatus>,
+    /// Members that report a loss of acknowledged writes. At most 128.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_writes: Vec<LostWritesStatus>,
+}
+
+/// A member whose log has diverged from that of another one.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LostWritesStatus {
+    /// Name of the member.
+    pub member: String,
+    /// Names the other members and the partitions.
+    pub reason: String,
 }
 
 /// Damage of one replica.

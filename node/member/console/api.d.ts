@@ -54,6 +54,8 @@ export interface Integrity {
   damaged: number;
   damage: { partition: number | null; reason: string; found_ms: number; repaired: boolean }[];
   disputed: number[];
+  lost_writes?: { reason: string };
+  clones?: { name: string; peer_address: string }[];
   quarantine: { folder: string; reason: string } | null;
 }
 

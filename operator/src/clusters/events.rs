@@ -10,7 +10,7 @@ use kube::runtime::events::{EventType, Recorder};
 
 use super::model::Observed;
 use super::plan::{Action, Gate, Passes, Plan};
-use super::status::{describe_damage, describe_disputes, describe_last_check};
+use super::status::{describe_damage, describe_disputes, describe_last_check, describe_lost_writes};
 use super::validate::Problem;
 use crate::kubernetes::events::publish;
 
@@ -130,6 +130,9 @@ fn damage_changes(before: &IntegrityStatus, now: &IntegrityStatus) -> Vec<Notice
     let disputed = now.disputed.iter().filter(|it| before.disputed.iter().all(|known| known.partition != it.partition));
     if let Some(note) = describe_disputes(disputed) {
         add(EventType::Warning, "PartitionDisputed", note);
+    }
+    if let Some(note) = describe_lost_writes(now).filter(|_| before.lost_writes.is_empty()) {
+        add(EventType::Warning, "WritesLost", note);
     }
     for volume in &now.quarantines {
         if !before.quarantines.iter().any(|it| it.member == volume.member && it.found_at == volume.found_at) {

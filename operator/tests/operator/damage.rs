@@ -102,6 +102,19 @@ async fn disputes_and_quarantines_are_reported_once_although_a_member_restarts()
 }
 
 #[tokio::test]
+async fn lost_writes_are_reported_until_the_user_ends_the_report() {
+    let (mut scene, names) = settled(3).await;
+    report(&scene, &names[0], &json!({"lost_writes": {"reason": "p3 has diverged", "folder": "/q", "yields": false}}));
+    rounds(&mut scene, 5).await;
+    let (state, message) = condition(&scene, CONDITION);
+    assert!(state == "False WritesLost" && message.contains("were lost: p3 has diverged"), "{state}: {message}");
+    assert_eq!(notes(&scene, "WritesLost").len(), 1);
+    report(&scene, &names[0], &json!({}));
+    rounds(&mut scene, 2).await;
+    assert_eq!(condition(&scene, CONDITION).0, "True NoDamage");
+}
+
+#[tokio::test]
 async fn neither_lasting_damage_nor_new_checks_cause_a_write_in_every_round() {
     let (mut scene, names) = settled(3).await;
     let mut damaged = damage(&[1], scene.cluster.now_seconds(), false);

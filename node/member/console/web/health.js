@@ -122,6 +122,14 @@ function* damage(members) {
     const remedy = 'The store copies the replicas again if a majority is running and undamaged. See `docs/damage.md#repair-of-a-replica`.';
     yield { level: 'bad', text: `Damaged data on ${names(damaged)} is not repaired yet.`, remedy };
   }
+  const lost = members.flatMap(({ report }) => report?.integrity?.lost_writes?.reason ?? []);
+  if (lost.length > 0) {
+    yield { level: 'bad', text: `Acknowledged writes were lost: ${lost[0]}.`, remedy: 'See `docs/damage.md#lost-writes`.' };
+  }
+  const clones = new Set(members.flatMap(({ report }) => report?.integrity?.clones ?? []).map((clone) => `${clone.name} at ${clone.peer_address}`));
+  if (clones.size > 0) {
+    yield { level: 'warn', text: `A second process runs as ${some([...clones])}.`, remedy: 'The store rejects it. Stop that process.' };
+  }
   const disputed = new Set(members.flatMap(({ report }) => report?.integrity?.disputed ?? []));
   if (disputed.size > 0) {
     const text = `The replicas of partition ${some([...disputed].map(String))} differ, and no majority agrees.`;

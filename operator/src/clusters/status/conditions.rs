@@ -13,7 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::description::describe;
-use super::integrity::{describe_damage, describe_disputes, describe_last_check, describe_volumes, is_recent};
+use super::integrity::{
+    describe_damage, describe_disputes, describe_last_check, describe_lost_writes, describe_volumes, is_recent,
+};
 use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::clusters::model::{Leftovers, Member, Observed};
 use crate::clusters::plan::{
@@ -385,6 +387,11 @@ fn data_intact(observed: &Observed, status: Option<&IntegrityStatus>) -> Finding
             (true, "Repaired", format!("damage of the last 24 hours is repaired: {places}. Inspect these disks"))
         }
         (None, None, None) => (true, "NoDamage", "no member reports damage".to_owned()),
+    };
+    let (holds, reason, message) = match describe_lost_writes(status) {
+        Some(lost) if holds => (false, "WritesLost", lost),
+        Some(lost) => (false, "WritesLost", format!("{lost}. Also, {message}")),
+        None => (holds, reason, message),
     };
     Finding::new(kind, holds, reason, format!("{message}. {}", describe_last_check(status)))
 }

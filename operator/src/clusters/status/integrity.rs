@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_client::check::Integrity;
-use annulus_crds::integrity::{DamageStatus, DisputeStatus, IntegrityStatus, QuarantineStatus};
+use annulus_crds::integrity::{DamageStatus, DisputeStatus, IntegrityStatus, LostWritesStatus, QuarantineStatus};
 use annulus_crds::storage_cluster::MemberStatus;
 use k8s_openapi::jiff::Timestamp;
 
@@ -34,6 +34,7 @@ pub(super) fn status(
     let silent: BTreeSet<&String> = answers.clone().filter(|(_, it)| it.is_none()).map(|(name, _)| name).collect();
     now.damage.retain(|damage| silent.contains(&damage.member));
     now.quarantines.retain(|quarantine| silent.contains(&quarantine.member));
+    now.lost_writes.retain(|lost| silent.contains(&lost.member));
     let mut disputed: BTreeMap<i64, BTreeSet<String>> = BTreeMap::new();
     for DisputeStatus { partition, members } in std::mem::take(&mut now.disputed) {
         for member in members.into_iter().filter(|member| silent.contains(member)) {
@@ -54,6 +55,8 @@ pub(super) fn status(
     now.damage.truncate(MAX_ENTRIES);
     now.quarantines.sort_by_cached_key(|it| (it.rejoined, Reverse(parse(&it.found_at)), it.member.clone()));
     now.quarantines.truncate(MAX_ENTRIES);
+    now.lost_writes.sort_by(|one, other| one.member.cmp(&other.member));
+    now.lost_writes.truncate(MAX_ENTRIES);
     let disputed = disputed.into_iter().take(MAX_ENTRIES);
     now.disputed = disputed.map(|(partition, it)| DisputeStatus { partition, members: Vec::from_iter(it) }).collect();
     is_reported.then_some(now)
@@ -67,6 +70,8 @@ fn add(status: &mut IntegrityStatus, member: &str, integrity: &Integrity, is_in_
         found_at: time(damage.found_ms),
         repaired: damage.repaired,
     }));
+    let reason = integrity.lost_writes.as_ref().map(|lost| shortened(&lost.reason, MAX_TEXT_BYTES));
+    status.lost_writes.extend(reason.map(|reason| LostWritesStatus { member: member.to_owned(), reason }));
     status.quarantines.extend(integrity.quarantine.iter().map(|quarantine| QuarantineStatus {
         member: member.to_owned(),
         folder: shortened(&quarantine.folder, MAX_TEXT_BYTES),
@@ -123,6 +128,12 @@ pub fn describe_disputes<'a>(disputes: impl Iterator<Item = &'a DisputeStatus> +
             replicas(disputes.map(|dispute| Some(dispute.partition)))
         )
     })
+}
+
+/// Describes a loss of acknowledged writes. `None` if no member reports one.
+pub fn describe_lost_writes(status: &IntegrityStatus) -> Option<String> {
+    let reasons = join(status.lost_writes.iter().map(|lost| lost.reason.clone()))?;
+    Some(format!("acknowledged writes were lost: {reasons}. See docs/damage.md#lost-writes"))
 }
 
 /// Returns the sentence about the last complete check.

@@ -20,7 +20,7 @@ use crate::kubernetes::sidecars;
 use crate::stores::StoreView;
 
 pub use description::describe;
-pub use integrity::{describe_damage, describe_disputes, describe_last_check};
+pub use integrity::{describe_damage, describe_disputes, describe_last_check, describe_lost_writes};
 pub use members::restarting;
 
 /// Age of the last check at which the status is written again, also without another change.
