@@ -148,7 +148,8 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "slow-members",
-        command: "tests/slow/run -m unittest",
+        command: "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc python3 -m unittest",
+        folder: "tests/slow",
         needs: &[Tool::Python, Tool::Strace, Tool::Namespaces],
         lane: Lane::WholeForeground,
         inputs: Some(Inputs { package: "annulus", paths: &["tests/slow"] }),

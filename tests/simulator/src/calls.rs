@@ -1,6 +1,6 @@
 //! The state of the requests that a process routes.
 
-use crate::slow::sensors::Sensors;
+use crate::sensors::Sensors;
 
 use std::collections::BTreeMap;
 

@@ -65,6 +65,7 @@ pub mod rng;
 mod router;
 pub mod scenario;
 pub mod seeds;
+mod sensors;
 mod serving;
 pub mod slow;
 pub mod suite;

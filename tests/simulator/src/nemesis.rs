@@ -105,6 +105,7 @@ impl World {
                 self.env.counters.add(Fault::CrashOfAll, 1);
                 self.crash_all_after(0);
             }
+            Kind::CrashForwarder => self.crash_forwarder(),
             Kind::Pause => self.pause(index),
             Kind::Suspend => self.suspend(index),
             Kind::Cut | Kind::CutPair | Kind::CutOneWay => {
@@ -177,6 +178,16 @@ impl World {
     fn leader_of(&self, group: GroupId) -> Option<usize> {
         let leads = |member: &&Member| member.replica(group).is_some_and(Replica::leads);
         self.members.iter().find(leads).map(|member| member.index)
+    }
+
+    fn crash_forwarder(&mut self) {
+        let duties = |member: &&Member| {
+            let replicas = || self.map.groups().skip(1).filter_map(|group| member.replica(group));
+            (replicas().filter(|replica| replica.leads()).count(), replicas().count())
+        };
+        if let Some(Member { index, life, .. }) = self.members.iter().min_by_key(duties) {
+            self.env.events.after(0, Event::Fault(FaultEvent::Crash { member: *index, life: *life }));
+        }
     }
 
     fn crash_leader_of(&mut self, group: GroupId) {

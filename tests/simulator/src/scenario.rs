@@ -20,6 +20,8 @@ pub enum Kind {
     /// A member crashes after a random number of disk operations.
     CrashInDiskOperation,
     CrashOfAll,
+    /// The member with the fewest leaderships and replicas crashes, so the requests that it has forwarded continue.
+    CrashForwarder,
     Pause,
     /// A member's machine is suspended.
     Suspend,
@@ -443,8 +445,9 @@ impl Scenario {
                 // Members without a replica forward all requests as soon as they start.
                 self.members = 5;
                 self.forward = 1000;
-                self.faults = vec![(6, Kind::Crash), (2, Kind::SlowDisk), (1, Kind::CutPair)];
-                self.fault_gap_us = 100 * MILLI..=400 * MILLI;
+                self.faults =
+                    vec![(40, Kind::CrashForwarder), (2, Kind::Crash), (1, Kind::SlowDisk), (1, Kind::CutPair)];
+                self.fault_gap_us = 50 * MILLI..=250 * MILLI;
                 self.down_us = MILLI..=20 * MILLI;
                 self.sync_us = 50 * MILLI..=150 * MILLI;
                 self.think_us = 0..=MILLI;

@@ -190,9 +190,10 @@ async fn a_lock_that_is_granted_while_its_command_leaves_the_queue_is_released()
 #[tokio::test]
 async fn losing_the_lock_terminates_then_kills_the_process_group() {
     for (trap, grace) in [("exit 0", "60s"), ("", "500ms")] {
-        let fake = Fake::start([granted(7, 600), problem(409, "lock-not-held", &json!({}))]).await;
+        // The shell must have started before the first renewal, also on a busy machine.
+        let fake = Fake::start([granted(7, 6000), problem(409, "lock-not-held", &json!({}))]).await;
         let script = format!("trap '{trap}' TERM; sleep 1000 & echo $!; while :; do wait; done");
-        let arguments = ["lock", "l", "--ttl", "600ms", "--grace", grace, "--", "sh", "-c", &script];
+        let arguments = ["lock", "l", "--ttl", "6s", "--grace", grace, "--", "sh", "-c", &script];
         let mut started = Started::new(&fake.address, &arguments);
         let child = started.line().await;
         let (exit, stderr) = started.exit().await;

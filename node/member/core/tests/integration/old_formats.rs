@@ -61,12 +61,12 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
     let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
-    bytes[1] = 16;
+    bytes[1] = 17;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 16, and this release supports levels up to 15; start this member with the release that \
+        "the store has format level 17, and this release supports levels up to 16; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -87,7 +87,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 15, 0],
+        [3, 7, 16, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }

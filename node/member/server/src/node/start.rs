@@ -283,14 +283,12 @@ async fn serve(
         maps: map_sender,
         security: Arc::clone(&security),
     };
-    start_monitor(&peers)?;
     let integrity = IntegrityReader::new(&config, &shared, clock);
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security, integrity };
     let resources = resources(&config, &parts, info)?;
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
-    tokio::task::spawn_local(peers::accept::serve(listener(listeners.peer)?, peers.clone()));
+    start_links(listeners.peer, peers, &parts.membership)?;
     tokio::task::spawn_local(parts.membership.clone().receive_maps(maps));
-    tokio::task::spawn_local(dial_members(parts.membership.clone(), peers));
     tokio::task::spawn_local(addresses::correct(Rc::clone(&router), Arc::clone(&parts.shared), known));
     start_repairs(&config, &router);
     let (security, changes) = (Arc::clone(&parts.security), parts.shared.map_changes());
@@ -327,8 +325,11 @@ fn log_start(identity: &Identity, config: &Config) {
     );
 }
 
-fn start_monitor(peers: &Peers) -> Result<(), Error> {
-    let Peers { shared, links, replies, clock, .. } = peers.clone();
+/// Starts both sides of the links, and the monitor that chooses their paths.
+fn start_links(port: std::net::TcpListener, peers: Peers, membership: &Membership) -> Result<(), Error> {
+    tokio::task::spawn_local(peers::accept::serve(listener(port)?, peers.clone()));
+    tokio::task::spawn_local(dial_members(membership.clone(), peers.clone()));
+    let Peers { shared, links, replies, clock, .. } = peers;
     MonitorThread { shared, links, replies, clock }.start().map_err(Error::Thread)
 }
 
