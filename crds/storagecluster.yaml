@@ -1666,6 +1666,21 @@ spec:
                     description: Time since which all replicas of every partition have been verified, as of lastChecked. Absent before the first complete check.
                     nullable: true
                     type: string
+                  lostWrites:
+                    description: Members that report a loss of acknowledged writes. At most 128.
+                    items:
+                      description: A member whose log has diverged from that of another one.
+                      properties:
+                        member:
+                          default: ''
+                          description: Name of the member.
+                          type: string
+                        reason:
+                          default: ''
+                          description: Names the other members and the partitions.
+                          type: string
+                      type: object
+                    type: array
                   quarantines:
                     description: Damaged volumes whose files were set aside. An entry remains until its folder is deleted. At most 128.
                     items:
