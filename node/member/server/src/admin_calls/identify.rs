@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_access::MemberSecurity;
 use annulus_api::admin;
+use annulus_api::fault::FaultCause;
 use annulus_api::route::Route;
 use annulus_core::id::{ClusterId, MemberId};
 use annulus_core::map::Member;
@@ -47,11 +48,19 @@ pub(crate) async fn successor(tls: Option<&MemberTls>, member: &Member) -> Optio
     status.id.parse().ok().filter(|id| rejoins && *id != member.id)
 }
 
-/// Returns whether a member is about to set its volume aside because of lost writes, or `None` if that member does not respond.
+/// Returns whether a member is about to set its volume aside because of lost writes, or `None` if no majority can count on it.
 pub(crate) async fn yields(tls: Option<&MemberTls>, member: &Member) -> Option<bool> {
     let status = status(tls, &member.admin_address, TIMEOUT).await.ok()?;
-    let yields = status.integrity?.lost_writes.is_some_and(|lost| lost.yields);
-    (status.id == member.id.to_string()).then_some(yields)
+    yields_if_working(&status).filter(|_| status.id == member.id.to_string())
+}
+
+fn yields_if_working(status: &Status) -> Option<bool> {
+    let integrity = status.integrity.as_ref()?;
+    // A member with a diverged replica may never become ready.
+    let diverged = integrity.lost_writes.as_ref().filter(|lost| lost.folder.is_none());
+    let has_hung_disk = status.faults.iter().any(|fault| fault.cause == FaultCause::HungDisk.name());
+    let works = (status.ready || diverged.is_some()) && integrity.damaged == 0 && !has_hung_disk;
+    works.then(|| diverged.is_some_and(|lost| lost.yields))
 }
 
 async fn status(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Status, String> {
@@ -158,5 +167,20 @@ mod tests {
             let message = runtime.block_on(fetch(None, address, TIMEOUT)).unwrap_err();
             assert!(message.contains(expected), "{message}");
         }
+    }
+
+    #[test]
+    fn no_volume_is_set_aside_while_another_member_hangs_lags_or_is_damaged() {
+        use serde_json::{Value, json};
+        let result = |ready: bool, damaged: u32, lost_writes: &Value, faults: &[Value]| {
+            let integrity = json!({"damaged": damaged, "damage": [], "disputed": [], "lost_writes": lost_writes});
+            let status = json!({"id": "", "name": "", "ready": ready, "integrity": integrity, "faults": faults});
+            yields_if_working(&serde_json::from_value(status).unwrap())
+        };
+        let (none, diverged) = (Value::Null, json!({"reason": "", "yields": true}));
+        let hung = json!({"member": "0000000000000001", "name": "", "cause": "hung_disk", "message": ""});
+        assert_eq!([result(true, 0, &none, &[]), result(false, 0, &diverged, &[])], [Some(false), Some(true)]);
+        let failed = [result(false, 0, &none, &[]), result(true, 1, &none, &[]), result(false, 0, &diverged, &[hung])];
+        assert_eq!(failed, [None; 3]);
     }
 }

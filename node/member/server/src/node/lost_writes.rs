@@ -1,7 +1,7 @@
 //! Reports diverged logs, and sets the volume aside if the store continues without its writes.
 //!
 //! ```text
-//!  outvoted ─▶ the status has `yields` ─▶ all members respond, and none with a lower id yields ─▶ quarantine
+//!  outvoted ─▶ the status has `yields` ─▶ all members work, and none with a lower id yields ─▶ quarantine
 //! ```
 //!
 //! # Why members yield one at a time
@@ -75,7 +75,7 @@ pub(super) async fn watch(shared: Arc<Shared>, security: Arc<Security>, data: Pa
     }
 }
 
-/// Whether all other members run, and none of them yields before this one.
+/// Whether all other members work, and none of them yields before this one.
 async fn is_next(shared: &Shared, security: &Security) -> bool {
     let Some(map) = shared.map() else { return false };
     let others = map.members.iter().filter(|member| member.id != shared.member);

@@ -190,7 +190,7 @@ impl Peers {
                     Item::SupportedLevel(level) => link.set_supported_level(level),
                     Item::Claim(claim) => {
                         if let Some(response) = self.respond_to(claim) {
-                            self.links.send(from, response);
+                            self.links.send_on(Path::Direct, from, response);
                         }
                     }
                     Item::Map(map) => self.offer_map(from, map),
