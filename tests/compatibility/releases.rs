@@ -183,11 +183,12 @@ async fn assert_rejected(store: &mut Store, load: &Load, older: &Path) {
     // Nor can it join the store. The log of the other members has the remedy.
     store.set_new_program(Some(older));
     let joining = store.add_node("node-5", "").await;
-    store.put(&[0, 1, 2, joining]).await;
+    let epoch = store.put(&[0, 1, 2, joining]).await;
     store.until_logged(0, "with the release that the others run").await;
     store.set_program(joining, None);
     assert!(store.end(joining).await.success());
     store.start(joining);
+    store.until_settled(epoch).await;
     store.until_ready(joining).await;
 }
 

@@ -83,16 +83,25 @@ class SlowMembers(unittest.TestCase):
                     missing.discard(next(keys))
             yield
 
-    def watch(self, member: Member) -> Iterator[str]:
+    def watch(self, member: Member, after_id: bytes = b"") -> Iterator[str]:
         connection = self.enterContext(closing(http.client.HTTPConnection(member.ip, CLIENT_PORT, timeout=10)))
-        connection.request("GET", "/v1/watch?prefix=key-")
+        connection.request("GET", "/v1/watch?prefix=key-", headers={"Last-Event-ID": after_id} if after_id else {})
         response, deadline = self.enterContext(connection.getresponse()), time.monotonic() + 60
 
         def keys() -> Iterator[str]:
+            last_id, data = after_id, {}
             for line in response:
                 self.assertLess(time.monotonic(), deadline, f"the watch at {member.name} lacks a key")
                 if line.startswith(b"data:"):
-                    yield json.loads(line[5:]).get("key", "")
+                    data = json.loads(line[5:])
+                    yield data.get("key", "")
+                elif line.startswith(b"id:"):
+                    last_id = line[3:].strip()
+            # A member that has lost contact with the leaders ends its watches. They continue at another one.
+            self.assertIs(member, self.faulty, data)
+            self.assertIn("no-leader", data.get("type", ""), data)
+            self.assertFalse(member.is_ready(), data)
+            yield from self.watch(self.third, last_id)
 
         return keys()
 

@@ -126,7 +126,8 @@ function* damage(members) {
   if (lost.length > 0) {
     yield { level: 'bad', text: `Acknowledged writes were lost: ${lost[0]}.`, remedy: 'See `docs/damage.md#lost-writes`.' };
   }
-  const clones = new Set(members.flatMap(({ report }) => report?.integrity?.clones ?? []).map((clone) => `${clone.name} at ${clone.peer_address}`));
+  const rejected = members.flatMap(({ report }) => report?.integrity?.clones ?? []);
+  const clones = new Set(rejected.map((clone) => `${clone.name} at ${clone.peer_address}`));
   if (clones.size > 0) {
     yield { level: 'warn', text: `A second process runs as ${some([...clones])}.`, remedy: 'The store rejects it. Stop that process.' };
   }
