@@ -85,6 +85,8 @@ class Connection:
     def _pass_responses(self) -> None:
         with suppress(OSError):
             while data := self._server.recv(65536):
+                if self._faults.unready and self._path == b"/healthz":
+                    data = data.replace(b" 200 OK\r\n", b" 200 OK\r\nAnnulus-Ready: false\r\n")
                 if self.drops_responses or self._is_unserved():
                     continue
                 limit = self._faults.response_bytes

@@ -124,6 +124,9 @@ class SlowMembers(unittest.TestCase):
             connection.request("PUT", "/v1/kv/forwarded", b"x")
             with connection.getresponse() as response:
                 self.assertEqual((response.status, response.will_close), (201, True))
+            connection.request("GET", "/healthz")
+            with connection.getresponse() as response:
+                self.assertEqual((response.status, response.getheader("Annulus-Ready")), (200, "false"))
             self.assertRaisesRegex(RequestError, "503.*hung disk", self.faulty.send, "GET /readyz")
             self.assert_reported("hung_disk", self.faulty)
             self.assert_all_features_work(self.faulty)

@@ -5,7 +5,7 @@
 | `GET /v1/ring`     | a response has a newer epoch, or a member has failed       | the members and leaders              |
 | `HEAD /v1/ring`    | an address is new, or is down                              | the proof that it leads to the store |
 | `GET /healthz`     | an attempt has had no response, and there is another route | to detect a frozen member            |
-| `GET /readyz`      | the same, or after a 503 or 504                            | to detect a member that can't serve  |
+| `GET /readyz`      | after `Annulus-Ready: false`, a 503 or a 504               | to detect a member that can't serve  |
 
 Only attempts start this work, so an idle client does nothing. No call waits for it, or fails because of it.
 """
@@ -180,11 +180,13 @@ class Members:
 
     async def _check(self, endpoint: Endpoint) -> None:
         try:
-            await self._transport.send(endpoint, Message("GET", "/healthz", {}), self._limit())
+            response = await self._transport.send(endpoint, Message("GET", "/healthz", {}), self._limit())
         except (NotSent, ResponseLost):
             self.note_down(endpoint)
         else:
             self.directory.note_alive(endpoint, time.monotonic())
+            if response.headers.get("annulus-ready") == "false":
+                self.probe(endpoint)
 
     async def _probe(self, endpoint: Endpoint, others: list[Endpoint]) -> None:
         is_unready = False
@@ -216,10 +218,8 @@ class _Supervisor:
 
     def __call__(self, progressed: float) -> float:
         directory, now = self._members.directory, time.monotonic()
-        if now - progressed >= SUSPECT_AFTER:
-            self._members.probe(self._endpoint)
-            if directory.is_unready(self._endpoint):
-                raise Broken("the member is not ready")
+        if now - progressed >= SUSPECT_AFTER and directory.is_unready(self._endpoint):
+            raise Broken("the member is not ready")
         heard = max(progressed, directory.responded(self._endpoint))
         if now - heard < SUSPECT_AFTER:
             return heard + SUSPECT_AFTER - now

@@ -10,7 +10,7 @@ from typing import Any
 from .fake import HANG, TEST_TIMEOUT, Fake, Received, Reply, event, events, granted, ok, problem
 
 PARTITIONS = 4
-BACKGROUND = ("/v1/ring", "/healthz", "/readyz")
+BACKGROUND = ("/v1/ring", "/healthz")
 
 
 def key_in(partition: int) -> str:

@@ -300,7 +300,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::Metrics => probes::metrics(self),
             Route::OpenApi => Ok(openapi::handle()),
             Route::AdminStatus => Ok(bootstrap::status(self)),
-            _ => Ok(probes::health()),
+            _ => Ok(probes::health(&*self.router)),
         }
     }
 

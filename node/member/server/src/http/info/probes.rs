@@ -4,15 +4,20 @@ use annulus_access::Can;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
+use http::HeaderValue;
 
 use crate::http::admission::caller::Caller;
 use crate::http::state::edge::Edge;
 use crate::metrics::CONTENT_TYPE;
 use crate::router::{NodeStatus, Router};
 
-/// Liveness probe. Always succeeds.
-pub(crate) fn health() -> Response {
-    content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"))
+/// Liveness probe. Always succeeds. A waiting client sends it, and learns from a header that it should look for a ready member.
+pub(crate) fn health(router: &impl Router) -> Response {
+    let mut response = content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"));
+    if router.sheds_clients() {
+        response.headers_mut().insert("annulus-ready", HeaderValue::from_static("false"));
+    }
+    response
 }
 
 /// Readiness probe. Succeeds if the member can serve, and otherwise lists the reasons.
