@@ -78,7 +78,6 @@ func (a *attempts) recordLoss(ctx context.Context, op *operation, lost *lostRequ
 		// Otherwise calls with short deadlines would never leave a frozen member.
 		if a.sender.session.current().Err() == nil && a.servers.hasAlternative(a.target.address) {
 			a.sender.checkHealth(a.target.address)
-			a.sender.suspect(a.target.address)
 		}
 	case op.wait >= askAgain && lost.reason == errNoResponse && lost.sent:
 		// The client has ended a long wait in order to repeat it.

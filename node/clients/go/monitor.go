@@ -44,7 +44,7 @@ func (s *sender) startMonitor(ctx context.Context, op *operation, address string
 	m.progress.Store(int64(awake()))
 	running, stop := context.WithCancel(m.ctx)
 	isFrozen := func() bool { return !op.isBackground && limit > frozenAfter && s.isFrozen(running, op, address) }
-	isUnready := func() bool { return !op.isBackground && s.suspect(address) }
+	isUnready := func() bool { return !op.isBackground && s.servers.isUnready(address) }
 	timer := time.AfterFunc(min(limit, checkInterval), func() {
 		if cause := m.awaitFailure(running, limit, isFrozen, isUnready); running.Err() == nil {
 			m.abandon(cause)
@@ -124,7 +124,7 @@ func (s *sender) checkHealth(address string) <-chan struct{} {
 // runHealthCheck accepts every response, because a proxy may not pass on the path.
 func (s *sender) runHealthCheck(address string, state *addressState) {
 	op := &operation{method: http.MethodGet, path: "/healthz", isBackground: true}
-	_, err := s.send(context.Background(), op, target{address: address}, limits{silence: checkTimeout})
+	answer, err := s.send(context.Background(), op, target{address: address}, limits{silence: checkTimeout})
 	if lost := (*lostRequest)(nil); errors.As(err, &lost) {
 		s.servers.noteFailure(address, lost.isSilent)
 	} else {
@@ -132,6 +132,9 @@ func (s *sender) runHealthCheck(address string, state *addressState) {
 	}
 	s.servers.mutex.Lock()
 	defer s.servers.mutex.Unlock()
+	if err == nil && answer.header.Get("Annulus-Ready") == "false" {
+		s.startProbe(address)
+	}
 	close(state.check)
 	state.check = nil
 }

@@ -26,12 +26,11 @@ type readiness struct {
 	probed               time.Time
 }
 
-// suspect starts a probe if one is due, and reports whether the last one has found the member unready.
-func (s *sender) suspect(address string) bool {
-	s.servers.mutex.Lock()
-	defer s.servers.mutex.Unlock()
-	s.startProbe(address)
-	return s.servers.state(address).isUnready
+// isUnready returns the result of the last probe.
+func (s *servers) isUnready(address string) bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.state(address).isUnready
 }
 
 // probeAfter probes the member of a failed response, and the unready members, which may have recovered. Without a ring, operations leave

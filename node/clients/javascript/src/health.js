@@ -51,7 +51,6 @@ export class Health {
     let isOver = false;
     const check = async () => {
       this.#discovery.checkAddresses();
-      void this.#readiness.probe(address);
       const isFrozen = await this.check(address);
       if (isOver) return;
       if ((isFrozen || address.isUnready) && this.#directory.hasAlternative(address)) abandon();
@@ -82,8 +81,10 @@ export class Health {
   async #isFrozen(address) {
     const began = performance.now();
     try {
-      await this.#transport.send(address, { method: 'GET', path: '/healthz', headers: {} }, { limitMs: CHECK_LIMIT_MS, isBackground: true });
+      const options = { limitMs: CHECK_LIMIT_MS, isBackground: true };
+      const { headers } = await this.#transport.send(address, { method: 'GET', path: '/healthz', headers: {} }, options);
       address.markUp();
+      if (headers['annulus-ready'] === 'false') void this.#readiness.probe(address);
       return false;
     } catch (error) {
       if (!(error instanceof NoResponse)) throw error;

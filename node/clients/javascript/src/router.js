@@ -99,7 +99,7 @@ export class Router {
       const { isSent, isRejected } = error;
       if (!signal.aborted) throw this.#noteFailure(address, error, began);
       // A program whose deadlines end each attempt before its first check must also leave a frozen member.
-      if (!this.#discovery.isClosed) void Promise.all([this.#health.check(address), this.#readiness.probe(address)]);
+      if (!this.#discovery.isClosed) void this.#health.check(address);
       throw new FailedAttempt('the member does not respond', { isSent, isRejected, isUnknown: isSent });
     } finally {
       endMonitoring();

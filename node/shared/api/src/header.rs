@@ -30,6 +30,8 @@ pub const TTL: HeaderName = HeaderName::from_static("annulus-ttl");
 pub const NEXT: HeaderName = HeaderName::from_static("annulus-next");
 /// Response: the number and the hash of all records of a partition in a moment. Only the last page has it.
 pub const TALLY: HeaderName = HeaderName::from_static("annulus-tally");
+/// Response to `/healthz`: `false` if the member has served, and now can't.
+pub const READY: HeaderName = HeaderName::from_static("annulus-ready");
 /// Response: a sidecar that uses TLS adds it to the ring. Its clients lack its credentials, so they send all requests through it.
 pub const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
 /// Request of the etcd API: the name of the keyspace. The call fails unless a rule gives the caller this one.

@@ -1,6 +1,7 @@
 //! `/healthz`, `/readyz` and `/metrics`, on both ports.
 
 use annulus_access::Can;
+use annulus_api::header;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use crate::router::{NodeStatus, Router};
 pub(crate) fn health(router: &impl Router) -> Response {
     let mut response = content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"));
     if router.sheds_clients() {
-        response.headers_mut().insert("annulus-ready", HeaderValue::from_static("false"));
+        response.headers_mut().insert(header::READY, HeaderValue::from_static("false"));
     }
     response
 }
