@@ -21,7 +21,6 @@ use tokio::time::{sleep, timeout};
 const PINGS: Pings = Pings { interval: Duration::from_secs(1), timeout: Duration::from_secs(2), while_idle: true };
 const PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(15);
-const TTL_S: i64 = 30;
 
 /// The counts since the start.
 #[derive(Default, Serialize)]
@@ -68,22 +67,22 @@ impl Application {
         calling.await.unwrap_or_else(|failure| failure.to_string())
     }
 
-    pub(crate) async fn run(&self) {
+    pub(crate) async fn run(&self, lease_s: i64) {
         let report = async {
             loop {
                 println!("{}", serde_json::json!(*self.seen.borrow()));
                 sleep(Duration::from_secs(1)).await;
             }
         };
-        tokio::join!(self.count(), self.watch(), report);
+        tokio::join!(self.count(lease_s), self.watch(), report);
     }
 
-    async fn count(&self) {
+    async fn count(&self, lease_s: i64) {
         let mut lease = 0;
         loop {
             sleep(PAUSE).await;
             let renewed: Option<LeaseResponse> = match lease {
-                0 => self.ask(Method::Grant, &LeaseGrantRequest { ttl: TTL_S, id: 0 }).await,
+                0 => self.ask(Method::Grant, &LeaseGrantRequest { ttl: lease_s, id: 0 }).await,
                 id => self.ask(Method::KeepAlive, &Lease { id }).await,
             };
             let Some(LeaseResponse { id, ttl, .. }) = renewed else { continue };

@@ -52,6 +52,9 @@ struct Arguments {
     /// Folder with the Secret of a StorageKeyspace
     #[arg(long, value_name = "FOLDER", requires = "etcd")]
     secret: Option<PathBuf>,
+    /// TTL of the lease in the keyspace
+    #[arg(long, default_value_t = 30)]
+    lease_seconds: i64,
     /// Send standard input to this path below /v3/, print the response, and exit
     #[arg(long, value_name = "PATH", requires = "etcd")]
     call: Option<String>,
@@ -111,7 +114,7 @@ async fn use_keyspace(arguments: &Arguments) -> Result<(), String> {
             let body = std::io::read_to_string(std::io::stdin()).map_err(|error| error.to_string())?;
             println!("{}", application.call(path, body.into()).await);
         }
-        None => application.run().await,
+        None => application.run(arguments.lease_seconds).await,
     }
     Ok(())
 }

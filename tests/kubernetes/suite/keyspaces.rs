@@ -17,6 +17,7 @@ use crate::wait::{ensure, until};
 const NAME: &str = "patroni";
 /// The operator waits until the kubelets have updated all Secrets.
 const SLOW_LIMIT: Duration = Duration::from_secs(360);
+const LEASE_SECONDS: u32 = 30;
 
 /// A namespace with a keyspace and an application.
 pub(crate) struct Team<'a> {
@@ -27,7 +28,12 @@ pub(crate) struct Team<'a> {
 
 impl<'a> Team<'a> {
     /// Starts the store, and both teams. The second one has the sidecar.
-    pub(crate) async fn start(store: &'a Cluster<'a>, namespaces: &'a [String; 2], spec: &Value) -> [Self; 2] {
+    pub(crate) async fn start(
+        store: &'a Cluster<'a>,
+        namespaces: &'a [String; 2],
+        spec: &Value,
+        lease_s: u32,
+    ) -> [Self; 2] {
         let mut spec = spec.clone();
         merge(&mut spec, &json!({"access": {"namespaces": namespaces}}));
         store.create(3, &spec).await;
@@ -37,7 +43,7 @@ impl<'a> Team<'a> {
         }
         for team in &teams {
             team.until_ready().await;
-            store.scenario.kubernetes.apply(team.namespace, &team.application()).await;
+            store.scenario.kubernetes.apply(team.namespace, &team.application(lease_s)).await;
         }
         for team in &teams {
             team.until_working("the start").await;
@@ -56,11 +62,12 @@ impl<'a> Team<'a> {
         if self.uses_sidecar { &["--etcd"] } else { &["--etcd", "--secret", "/etcd"] }
     }
 
-    fn application(&self) -> Value {
+    fn application(&self, lease_s: u32) -> Value {
         let mut pod =
             pod("app", &[], &if self.uses_sidecar { json!({"annulus.dev/keyspace": NAME}) } else { json!({}) });
         merge(&mut pod["spec"], &self.store.scenario.kubernetes.on_safe_node());
-        pod["spec"]["containers"][0]["args"] = json!(self.arguments());
+        pod["spec"]["containers"][0]["args"] =
+            json!([self.arguments(), &["--lease-seconds", &lease_s.to_string()]].concat());
         if !self.uses_sidecar {
             pod["spec"]["volumes"] = json!([{"name": "etcd", "secret": {"secretName": format!("{NAME}-etcd")}}]);
             pod["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "etcd", "mountPath": "/etcd"}]);
@@ -136,7 +143,7 @@ async fn teams_are_isolated_and_restore_their_keyspaces() {
     let store = scenario.cluster("demo");
     start_s3(&scenario).await;
     apply_example(&scenario, "backup-schedule.yaml").await;
-    let [a, b] = Team::start(&store, &namespaces, &json!({})).await;
+    let [a, b] = Team::start(&store, &namespaces, &json!({}), LEASE_SECONDS).await;
     a.put("owner", "a").await;
     assert_eq!(b.get("owner").await.as_deref(), Ok(""));
     b.put("owner", "b").await;
@@ -201,7 +208,8 @@ async fn teams_keep_working_while_the_store_changes() {
     };
     let namespaces = [scenario.add_namespace("a").await, scenario.add_namespace("b").await];
     let store = scenario.cluster("demo");
-    let [a, b] = Team::start(&store, &namespaces, &json!({"security": {"clients": "Authenticated"}})).await;
+    let [a, b] =
+        Team::start(&store, &namespaces, &json!({"security": {"clients": "Authenticated"}}), LEASE_SECONDS).await;
     let check = async |after: &str| {
         let (direct, relayed) = (a.until_working(after).await, b.until_working(after).await);
         eprintln!("after {after}:\n  Secret: {direct}\n  sidecar: {relayed}");

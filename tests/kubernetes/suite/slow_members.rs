@@ -23,6 +23,7 @@ use crate::wait::until;
 const CLASS: &str = "annulus-e2e-freezing";
 /// Three members and a replacement.
 const VOLUMES: usize = 4;
+const LEASE_SECONDS: u32 = 10;
 const REPLACE_AFTER_SECONDS: u32 = 30;
 /// Longer than the leases of the applications, and than the time until a replacement.
 const FAULT_TIME: Duration = Duration::from_secs(40);
@@ -51,7 +52,7 @@ async fn leases_and_watches_survive_a_cut_link_and_a_frozen_file_system() {
     let replacement = json!({"afterSeconds": REPLACE_AFTER_SECONDS});
     let spec =
         json!({"partitions": 1, "storage": {"storageClassName": CLASS}, "replacement": replacement, "resources": null});
-    let teams = Team::start(&store, &namespaces, &spec).await;
+    let teams = Team::start(&store, &namespaces, &spec, LEASE_SECONDS).await;
     let load = Load::begin(&store, 100).await;
 
     cut_a_link(&store, &teams).await;
