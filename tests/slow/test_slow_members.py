@@ -1,5 +1,6 @@
 """The bounds of docs/guarantees.md, with real processes."""
 
+import base64
 import http.client
 import json
 import os
@@ -7,7 +8,7 @@ import signal
 import subprocess
 import time
 import unittest
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 
 import slow_faults as faults
@@ -36,8 +37,13 @@ def put_or_renew(member: Member, number: int) -> None:
         raise RequestError(f"{member.name} has not renewed the lease: {body!r}")
 
 
+def cold_key(number: int) -> str:
+    return base64.b64encode(f"cold-{number % COLD_KEYS}".encode()).decode()
+
+
 def get_cold_key(member: Member, number: int) -> None:
-    member.send(f"GET /v1/kv/cold-{number * 7 % COLD_KEYS}")
+    """The keys are in the keyspace, so only one member reads."""
+    member.send("POST /v3/kv/range", {"key": cold_key(number * 7)})
 
 
 def metric(members: list[Member], name: str) -> float:
@@ -143,17 +149,40 @@ class SlowMembers(unittest.TestCase):
             os.kill(self.second.pid, signal.SIGKILL)
             self.assert_served(after(6, run_load(self.members, put_with_slow_syncs, 9)), limit_s=3)
 
-    def test_no_leader_changes_if_all_disks_are_slow(self) -> None:
+    def test_syncs_that_seem_to_hang_still_count_for_a_majority(self) -> None:
         self.start()
+        with faults.slow_syncs(self.faulty, 3000):
+            run_load(self.members, put, 5)
+            self.assertIn(b"hung_disk", b"".join(self.third.log))
+            os.kill(self.second.pid, signal.SIGKILL)
+            puts = [{"put": {"key": f"key-{number}", "value": "x"}} for number in range(32)]
+            until("a transaction commits", lambda: self.third.send("POST /v1/txn?timeout=30s", {"then": puts}, timeout_s=35), 120)
+
+    @contextmanager
+    def leaders_stay_during(self, fault: Callable[[Member], AbstractContextManager[None]]) -> Iterator[None]:
+        """All members have the fault in the block."""
         run_load(self.members, put, 4)
         elections = metric(self.members, "elections_total")
         with ExitStack() as stack:
             for member in self.members:
-                stack.enter_context(faults.slow_syncs(member, 400))
+                stack.enter_context(fault(member))
+            yield
+            self.assertEqual(metric(self.members, "elections_total"), elections, self.logs())
+        self.assertGreater(elections, 0)
+
+    def test_no_leader_changes_if_all_disks_are_slow(self) -> None:
+        self.start()
+        with self.leaders_stay_during(lambda member: faults.slow_syncs(member, 400)):
             self.assert_served(run_load(self.members, put_with_slow_syncs, 10), limit_s=3)
             self.assertNotIn("faults", self.third.json("GET /v1/ring"))
-        self.assertEqual(metric(self.members, "elections_total"), elections)
-        self.assertGreater(elections, 0)
+
+    def test_reads_continue_if_all_disks_hang(self) -> None:
+        self.start()
+        with self.leaders_stay_during(lambda member: faults.slow_syncs(member, faults.HUNG_MS)):
+            self.assertRaises(RequestError, put, self.third, -1)
+            self.assert_served(run_load(self.members, lambda member, number: member.send(f"GET /v1/kv/key-{number % 100}"), 12))
+            self.assertEqual([fault["cause"] for fault in self.third.json("GET /v1/ring")["faults"]], ["hung_disk"] * 3)
+            self.assertTrue(all(member.is_ready() for member in self.members))
 
     def test_requests_leave_a_member_with_a_starved_cpu(self) -> None:
         self.start()
@@ -179,14 +208,22 @@ class SlowMembers(unittest.TestCase):
     def start_with_cold_keys(self) -> None:
         self.start(ANNULUS_CACHE_BYTES="1MiB", ANNULUS_OVERLAY_MAX_AGE="1s")
         for number in range(COLD_KEYS):
-            self.third.send(f"PUT /v1/kv/cold-{number}", "x" * 3000, timeout_s=10)
+            self.third.send("POST /v3/kv/put", {"key": cold_key(number), "value": "x" * 4000}, timeout_s=10)
         until("the keys are on the disk", lambda: metric(self.members, "lane_overlay_bytes") == 0)
 
     def test_gets_leave_a_member_with_slow_reads(self) -> None:
         self.start_with_cold_keys()
         with faults.slow_reads(self.faulty, 150):
             self.assert_served(after(15, run_load(self.members, get_cold_key, 19)))
-            self.assertIn("slow_reads", self.logs())
+            self.assert_reported("slow_reads", self.faulty)
+            self.assertNotIn("had a slow disk", self.logs())
+
+    def test_no_leader_changes_if_all_disks_read_slowly(self) -> None:
+        self.start_with_cold_keys()
+        with self.leaders_stay_during(lambda member: faults.slow_reads(member, 60)):
+            for number in range(100):
+                get_cold_key(self.third, number)
+            self.assertGreater(metric([self.faulty], "disk_read_seconds_sum"), 5)
 
     def test_gets_leave_a_member_whose_reads_hang(self) -> None:
         self.start_with_cold_keys()

@@ -94,8 +94,8 @@ impl View for Calls {
         }
     }
 
-    fn rank(&self, member: MemberId) -> Rank {
-        self.monitor.ranking().of(member)
+    fn rank(&self, member: MemberId, group: GroupId) -> Rank {
+        self.monitor.ranking().of_replica(member, group)
     }
 
     /// The members that a recovery removes never start again.

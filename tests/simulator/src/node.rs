@@ -429,7 +429,8 @@ impl Member {
 
     /// Draws the duration of disk work, including any slowdown.
     fn disk_time(&self, ordinary_us: RangeInclusive<u64>, env: &mut Environment) -> u64 {
-        (env.rng.within(ordinary_us) * self.disk_factor + self.slowness.sync_us()).min(LONGEST_DISK_WORK_US)
+        let slow_us = self.slowness.sync_us();
+        (env.rng.within(ordinary_us) * self.disk_factor + slow_us).min(LONGEST_DISK_WORK_US.max(slow_us))
     }
 
     fn wal_done(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {

@@ -73,7 +73,7 @@ impl Member {
         process.calls.attempts += 1;
         let (attempt, timeout) = (process.calls.attempts, call.deadline.since(now));
         let target = call.target.expect("a call has a route or a target");
-        let is_reachable = process.calls.is_reachable(target);
+        let is_reachable = process.calls.is_reachable(target, call.group);
         if is_reachable && target == own {
             process.count_waits(call.group, &call.operation, env);
             let operation = env.meter.run(|| call.operation.clone());
@@ -208,6 +208,9 @@ impl Member {
         let (own, index, now) = (self.id(), self.index, self.clock_at(env.events.now()));
         let process = self.process.as_mut().expect("the member is running");
         let Calls { monitor, sensors, .. } = &mut process.calls;
+        if monitor.needs_probes(now) {
+            sensors.reads.add(Duration::from_micros(self.slowness.read_us().unwrap_or_default()));
+        }
         let (sample, rank) = (sensors.sample(now, interval), monitor.ranking().of(own));
         let Some(map) = &process.map else { return };
         let update = monitor.sample(now, sample, map, |member| sensors.is_connected(member, now));

@@ -585,7 +585,7 @@ impl Scenario {
         (self.partitions, self.keys, self.clients, self.forward) = (4, 12, 8, 1000);
         (self.think_us, self.value_bytes) = (MILLI..=*rng.pick(&[60, 300]) * MILLI, 0..=32);
         self.sync_us = 200..=3 * MILLI;
-        self.limits = Limits { overlay_bytes: 4 << 20, overlay_age: Duration::from_secs(30) };
+        self.limits = Limits { overlay_bytes: 4 << 20, overlay_age: Duration::from_secs(35) };
         (self.proposed_bytes, self.log_budget, self.check_every) = (1 << 20, LogBudget::default(), 256);
     }
 

@@ -38,6 +38,10 @@ impl DiskWork {
         self.longest = self.longest.max(self.running_since.remove(&lane).map(|since| now.since(since)));
     }
 
+    pub(crate) fn add(&mut self, took: Duration) {
+        self.longest = self.longest.max(Some(took));
+    }
+
     fn unfinished(&self, now: Instant) -> Option<Duration> {
         self.running_since.values().map(|since| now.since(*since)).max()
     }

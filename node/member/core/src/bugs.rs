@@ -166,6 +166,8 @@ pub enum Bug {
     RecoveryDropsUnapplied,
     /// A member keeps its leaderships while its disk hangs.
     HungDiskIgnored,
+    /// A member with a hung disk also leaves the groups that have no majority without it.
+    NeededMemberLeaves,
     /// A slow member gives up its leaderships although the others are as slow.
     SlowWithoutComparison,
     /// A member gets its leaderships back as soon as its fault has ended.
@@ -179,7 +181,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 65] = [
+pub const ALL: [(&str, Bug); 66] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -240,6 +242,7 @@ pub const ALL: [(&str, Bug); 65] = [
     ("recovery-reuses-revisions", Bug::RecoveryReusesRevisions),
     ("recovery-drops-unapplied", Bug::RecoveryDropsUnapplied),
     ("hung-disk-ignored", Bug::HungDiskIgnored),
+    ("needed-member-leaves", Bug::NeededMemberLeaves),
     ("slow-without-comparison", Bug::SlowWithoutComparison),
     ("no-probation", Bug::NoProbation),
     ("no-relay", Bug::NoRelay),

@@ -137,6 +137,11 @@ impl Volume {
         self.0.read_timer.get_or_init(|| timer);
     }
 
+    /// Reads one page from the device, to show its speed.
+    pub fn probe(&self) -> io::Result<()> {
+        self.0.disk.open(&format!("{LANE_PREFIX}0/{STATE_FILE}"))?.read_device_at(0, &mut [0; 4096])
+    }
+
     /// The volume, without keeping it open.
     pub fn downgrade(&self) -> WeakVolume {
         WeakVolume(Arc::downgrade(&self.0))

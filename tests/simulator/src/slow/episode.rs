@@ -18,12 +18,17 @@ use crate::slow::fault::Slowness;
 const SECOND: u64 = 1_000_000;
 /// Start and end of an episode.
 pub(crate) const BEGINS_US: u64 = 4 * SECOND;
-pub(crate) const ENDS_US: u64 = 28 * SECOND;
+pub(crate) const ENDS_US: u64 = 33 * SECOND;
 /// Times until the store has settled: after a hung disk, a cut or a crash, and after a member has become slow.
 const FAILED_SETTLES_US: u64 = 5 * SECOND;
 const SLOW_SETTLES_US: u64 = 15 * SECOND;
 /// Time of a request that waits for no slow member. Each slow member needs longer.
 const FAST_US: u64 = 50_000;
+/// Behind a sync of this time, so many rounds can wait that lanes take inputs only with each tick. A get then needs a few ticks.
+const SYNC_WITH_BACKLOG_US: u64 = 1_500_000;
+const GET_WITH_BACKLOG_US: u64 = 200_000;
+/// Time in which one round per tick does not reach [`annulus_core::flow::MAX_ROUNDS_IN_FLIGHT`].
+const BACKLOG_FITS_US: u64 = 12 * SECOND;
 /// Elections that one slow member may cause in a group. Its first freeze costs two, and its second one three.
 const MAX_ELECTIONS: usize = 5;
 
@@ -45,6 +50,7 @@ pub struct Episode {
     /// A healthy member that is cut off from all others, and the time of that.
     pub(crate) loss: Option<(usize, u64)>,
     settled_at: u64,
+    checked_until: u64,
     /// Time of the syncs that a majority needs.
     sync_us: u64,
     max_elections: usize,
@@ -68,10 +74,10 @@ impl Episode {
         let (_, leader) = map.group(GroupId(1)).expect("a store has a partition");
         let (first, members) = (members_index(leader), map.members.len());
         let second = (first + 1 + rng.index(members - 1)) % members;
-        let mut episode = Self { settled_at: now, ..Self::default() };
-        match rng.below(8) {
+        let mut episode = Self { settled_at: now, checked_until: ENDS_US, ..Self::default() };
+        match rng.below(10) {
             0 => {
-                episode.sync_us = rng.within(100_000..=1_200_000);
+                episode.sync_us = rng.within(100_000..=3_000_000);
                 episode.slow.extend((0..members).map(|member| (member, Slowness::SlowSyncs(episode.sync_us))));
             }
             1 => {
@@ -80,6 +86,18 @@ impl Episode {
                 episode.loss = Some((second, episode.settled_at - FAILED_SETTLES_US));
             }
             2 => episode.add_cut(now, first, second, rng),
+            3 => {
+                // No write can finish, but the leaders must stay.
+                (episode.sync_us, episode.checked_until) = (ENDS_US, now + BACKLOG_FITS_US);
+                episode.slow.extend((0..members).map(|member| (member, Slowness::HungSyncs)));
+            }
+            4 => {
+                // Each sync seems to hang. A new leader needs up to four of them for its vote and its first entry.
+                episode.sync_us = rng.within(2_200_000..=2_500_000);
+                episode.add(now, first, Slowness::SlowSyncs(episode.sync_us));
+                episode.loss = Some((second, now + FAILED_SETTLES_US));
+                episode.settled_at += FAILED_SETTLES_US;
+            }
             _ => episode.draw_minority(now, [first, second], map, rng),
         }
         episode
@@ -122,14 +140,17 @@ impl Episode {
     /// Checks a get or a write. That includes those through a member with a slow or hung disk, which must forward them.
     pub(crate) fn check_request(&mut self, now: u64, request: &Completed) {
         let Completed { member, group, operation, reply, started_us, timeout_us } = *request;
-        let limit_us = match operation {
-            Operation::Get { consistency: Consistency::Linearizable, .. } => FAST_US,
-            // A write waits for the running sync and for its own.
-            Operation::Write(_) => FAST_US + 2 * self.sync_us,
-            _ => return,
-        };
+        let limit_us =
+            match operation {
+                Operation::Get { consistency: Consistency::Linearizable, .. } => {
+                    if self.sync_us < SYNC_WITH_BACKLOG_US { FAST_US } else { GET_WITH_BACKLOG_US }
+                }
+                // A write waits for the running sync and for its own.
+                Operation::Write(_) => FAST_US + 2 * self.sync_us,
+                _ => return,
+            };
         let is_exempt = self.is_paused(member) || self.loss.is_some_and(|(lost, _)| lost == member);
-        if is_exempt || started_us < self.settled_at || now >= ENDS_US || timeout_us < limit_us {
+        if is_exempt || started_us < self.settled_at || now >= self.checked_until || timeout_us < limit_us {
             return;
         }
         self.checked_requests += 1;
@@ -142,7 +163,7 @@ impl Episode {
     /// Counts a new leader.
     pub(crate) fn check_election(&mut self, now: u64, group: GroupId) {
         let number = *self.elections.entry(group).and_modify(|number| *number += 1).or_insert(1);
-        if now < ENDS_US && (now >= self.settled_at || number > self.max_elections) {
+        if now < self.checked_until && (now >= self.settled_at || number > self.max_elections) {
             self.violation = Some(Violation::NeedlessElection { group, number });
         }
     }

@@ -107,6 +107,11 @@ fn a_slow_member_that_leads_with_a_hung_disk_is_caught() {
 }
 
 #[test]
+fn a_slow_member_that_leaves_a_group_without_a_majority_is_caught() {
+    is_caught(Bug::NeededMemberLeaves, Profile::SlowMembers);
+}
+
+#[test]
 fn a_slow_member_that_hands_over_although_all_are_slow_is_caught() {
     is_caught(Bug::SlowWithoutComparison, Profile::SlowMembers);
 }

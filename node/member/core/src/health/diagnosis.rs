@@ -5,12 +5,13 @@
 //!                                            ▲────────── a fault ────────┘
 //! ```
 //!
-//! The probation doubles each time that the member gets a fault after one.
+//! The probation doubles with each relapse.
 //!
 //! # Why load does not count as a fault
 //!
 //! The leader of a busy partition needs more CPU time and more reads than its followers. Its successor would be just as slow. So another
-//! member counts as faster only if it uses about as much CPU time, and if it has not given up its own leaderships.
+//! member counts as faster only if it uses about as much CPU time. A member that has given up its leaderships for the same cause
+//! must use much more, and its reads don't count. An idle disk is neither fast nor slow.
 
 use std::time::Duration;
 
@@ -20,16 +21,17 @@ use crate::health::vitals::{Cause, Fault, Measurements, Vitals};
 use crate::time::Instant;
 
 /// A member is slow if it needs this multiple of the time of the others.
-const FACTOR: u32 = 4;
+pub(super) const FACTOR: u32 = 4;
 /// Time for which it must be slow. If all members become slow together, their vitals show that before.
 const SLOW_FOR: Duration = Duration::from_secs(3);
+pub(super) const SLOW_READ: Duration = Duration::from_millis(40);
 /// Each cause of slowness, with the time below which no member is slow. A starved CPU also slows down syncs, so it is first.
 const THRESHOLDS: [(Cause, Duration); 3] = [
     (Cause::StarvedCpu, Duration::from_millis(25)),
     (Cause::SlowDisk, Duration::from_millis(40)),
-    (Cause::SlowReads, Duration::from_millis(40)),
+    (Cause::SlowReads, SLOW_READ),
 ];
-/// Age of a sync or read from which a disk hangs: if other members can do its work, and in any case.
+/// Age of a sync or read from which a disk hangs: if other disks are fast, and in any case.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
 const ALWAYS_HUNG_AFTER: Duration = Duration::from_secs(10);
 /// Number of pauses that a member must have more than the others. Their vitals can lack one pause of the whole machine.
@@ -38,6 +40,8 @@ const EXTRA_PAUSES: u32 = 2;
 const CPU_FAULT_LASTS: Duration = Duration::from_secs(10);
 const FIRST_PROBATION: Duration = Duration::from_secs(10);
 const MAX_PROBATION: Duration = Duration::from_secs(600);
+/// Time without a fault after which the next one is a relapse. Very slow syncs seem to hang and recover in turn.
+const RELAPSE_AFTER: Duration = Duration::from_secs(5);
 /// Time without a fault after which the next probation is short again.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1800);
 
@@ -47,8 +51,6 @@ pub(super) struct Evidence<'a> {
     pub(super) own: Measurements,
     /// The recent vitals of the other members.
     pub(super) others: &'a [&'a Vitals],
-    /// Whether a group has a majority without this member.
-    pub(super) is_redundant: bool,
 }
 
 #[derive(Debug, Default)]
@@ -69,7 +71,9 @@ impl Diagnosis {
         let slow = self.find_slowness(now, evidence);
         if let Some((cause, took)) = self.find_hung_disk(evidence).or(slow).or_else(|| evidence.find_pauses()) {
             let is_worse = cause != Cause::HungDisk || !self.has(cause) && evidence.hangs_alone();
-            if is_worse && !std::mem::replace(&mut self.was_worse, true) {
+            let had_ended =
+                self.fault.is_some_and(|it| it.probation.is_some()) && now.since(self.seen_at) >= RELAPSE_AFTER;
+            if is_worse && (!std::mem::replace(&mut self.was_worse, true) || had_ended) {
                 let is_relapse = now.since(self.seen_at) < FORGOTTEN_AFTER;
                 let doubled = if is_relapse { 2 * self.probation } else { Duration::ZERO };
                 self.probation = doubled.clamp(FIRST_PROBATION, tunable(MAX_PROBATION, 2 * FIRST_PROBATION));
@@ -129,22 +133,24 @@ impl Evidence<'_> {
     /// Returns for each member with a measurement whether it needs at most `limit`.
     fn compare(&self, cause: Cause, limit: Duration) -> impl Iterator<Item = bool> {
         self.others.iter().filter_map(move |Vitals { measurements: other, fault, .. }| {
+            let has_same_cause = fault.is_some_and(|fault| fault.cause == cause);
             Some(match cause {
                 _ if planted(Bug::SlowWithoutComparison) => true,
                 Cause::StarvedCpu => {
-                    fault.is_none() && other.cpu_wait <= limit && other.cpu_used >= self.own.cpu_used * 4 / 5
+                    let percent = if has_same_cause { 150 } else { 80 };
+                    other.cpu_wait <= limit && other.cpu_used >= self.own.cpu_used * percent / 100
                 }
-                // Followers read little, so their syncs must show the speed of their disks.
-                Cause::SlowReads => fault.is_none() && other.read.max(other.sync).unwrap_or_default() <= limit,
+                Cause::SlowReads => other.read?.max(other.unfinished) <= limit && !has_same_cause,
                 _ => other.sync?.max(other.unfinished) <= limit,
             })
         })
     }
 
     fn hangs_alone(&self) -> bool {
-        let times = self.others.iter().map(|vitals| vitals.measurements);
-        let times = times.map(|other| other.unfinished.max(other.sync.unwrap_or_default()));
-        self.is_redundant && is_majority(times.map(|time| time <= self.own.unfinished / FACTOR))
+        is_majority(self.others.iter().filter_map(|Vitals { measurements: other, .. }| {
+            let is_faster = other.disk_time() <= self.own.unfinished / FACTOR;
+            (other.sync.is_some() || !is_faster).then_some(is_faster)
+        }))
     }
 
     fn find_pauses(&self) -> Option<(Cause, Duration)> {
@@ -154,8 +160,8 @@ impl Evidence<'_> {
     }
 }
 
-/// Whether the better members are a majority of the compared ones and this one.
+/// Whether the better members are a majority of the compared ones and this one. Between two members, the better one is enough.
 fn is_majority(is_better: impl Iterator<Item = bool>) -> bool {
     let (better, all) = is_better.fold((0, 1), |(better, all), is_better| (better + usize::from(is_better), all + 1));
-    better > all / 2
+    better > all / 2 || (better, all) == (1, 2)
 }

@@ -42,20 +42,24 @@ pub(super) struct Meter {
     syncs: Window,
     reads: Window,
     latest: VecDeque<Sample>,
-    /// The end of each pause.
-    pauses: VecDeque<Instant>,
+    /// The end and the length of each pause.
+    pauses: VecDeque<(Instant, Duration)>,
 }
 
 impl Meter {
-    /// Adds a sample. Removes the time of the last pause from it, because the disk has not caused that.
+    /// Adds a sample. Removes the time of pauses from it, because the disk has not caused that.
     pub(super) fn add(&mut self, now: Instant, sample: &mut Sample) -> Measurements {
-        self.pauses.extend(sample.is_pause().then_some(now));
-        while self.pauses.pop_front_if(|at| now.since(*at) >= PAUSE_WINDOW).is_some() {}
-        if let Some(running) = self.pauses.back().map(|at| now.since(*at)) {
-            sample.sync = sample.sync.map(|time| time.min(running));
-            sample.read = sample.read.map(|time| time.min(running));
-            sample.unfinished = sample.unfinished.min(running);
-        }
+        self.pauses.extend(sample.is_pause().then_some((now, sample.cpu_wait)));
+        while self.pauses.pop_front_if(|(at, _)| now.since(*at) >= PAUSE_WINDOW).is_some() {}
+        let running = |time: Duration| {
+            // A pause can have begun at any time after the previous sample.
+            let overlap = |(end, length): &(Instant, Duration)| {
+                time.saturating_sub(now.since(*end)).min(*length + SAMPLE_INTERVAL)
+            };
+            time.saturating_sub(self.pauses.iter().map(overlap).sum())
+        };
+        (sample.sync, sample.read) = (sample.sync.map(running), sample.read.map(running));
+        sample.unfinished = running(sample.unfinished);
         self.latest.truncate(CPU_SAMPLES as usize - 1);
         self.latest.push_front(*sample);
         let sum = |of: fn(&Sample) -> Duration| self.latest.iter().map(of).sum::<Duration>();

@@ -11,7 +11,8 @@
 //!
 //! - No guarantee about data depends on this module. A wrong result can only delay requests, or make their outcome unknown.
 //! - A member is slow only in comparison with a majority of the members that it reaches.
-//! - A slow member still votes and stores entries. It leads a group if no better replica can.
+//! - A slow member still votes and stores entries. It keeps leading a group that has no majority without it.
+//! - A member with a hung disk leaves only the groups that have a majority without it.
 //!
 //! # Why each member judges itself
 //!

@@ -1,12 +1,13 @@
 //! The state machine that a runtime drives with its samples and with the vitals of other members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_types::id::MemberId;
+use annulus_types::id::{GroupId, MemberId};
 
-use crate::health::diagnosis::{Diagnosis, Evidence};
+use crate::bugs::{Bug, planted};
+use crate::health::diagnosis::{Diagnosis, Evidence, FACTOR, SLOW_READ};
 use crate::health::meter::{Meter, Sample};
 use crate::health::peers::{Path, Paths, Peers, Relay};
 use crate::health::ranking::{Rank, Ranking};
@@ -18,7 +19,7 @@ use crate::time::Instant;
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
 /// The time of a vote is rounded down to a multiple of this, so that the ranking rarely changes.
 const VOTE_TIME_STEP: Duration = Duration::from_millis(250);
-const MAX_VOTE_STEPS: u32 = 20;
+const MAX_VOTE_STEPS: u32 = 40;
 
 /// One member's knowledge of the health of its store.
 #[derive(Debug)]
@@ -76,16 +77,15 @@ impl Monitor {
         self.peers.update(now, self.member, map, &is_connected);
         let measurements = self.meter.add(now, &mut sample);
         let others: Vec<&Vitals> = self.peers.recent(now).map(|(_, vitals)| vitals).collect();
-        let evidence =
-            Evidence { sample, own: measurements, others: &others, is_redundant: map.replication_factor >= 3 };
+        let evidence = Evidence { sample, own: measurements, others: &others };
         let fault = self.diagnosis.update(now, &evidence);
         let (disconnected, paths) = (self.peers.disconnected(), self.peers.paths());
         let has_news = Rank::of(fault) != Rank::of(self.vitals.fault)
             || disconnected != self.vitals.disconnected
             || paths != self.paths;
         self.vitals = Vitals { measurements, fault, disconnected, relayed: self.peers.relayed(now) };
-        let mut update = Update { sends: Vec::new(), lost: self.update_ranking(now) };
-        update.lost.extend(self.update_paths(paths, is_connected));
+        let mut update = Update { sends: Vec::new(), lost: self.update_ranking(now, map) };
+        update.lost.extend(self.update_paths(now, paths, is_connected));
         if map.level >= HEALTH_LEVEL && map.member(self.member).is_some() && (has_news || now >= self.send_at) {
             self.send_at = now + SEND_INTERVAL;
             update.sends.extend(self.peers.receivers());
@@ -93,28 +93,57 @@ impl Monitor {
         update
     }
 
-    /// Returns the members whose disks have started to hang.
-    fn update_ranking(&mut self, now: Instant) -> Vec<MemberId> {
+    /// Returns the members that have just left a group because their disks hang.
+    fn update_ranking(&mut self, now: Instant, map: &Map) -> Vec<MemberId> {
         let all = self.peers.last().chain([(self.member, &self.vitals)]);
         let ranks = all.map(|(id, vitals)| (id, Rank::of(vitals.fault))).filter(|(_, rank)| *rank != Rank::Healthy);
-        let voters = self.peers.recent(now).filter(|(_, vitals)| Rank::of(vitals.fault) != Rank::Hung);
-        let sync = voters.filter_map(|(_, vitals)| vitals.measurements.sync).max().unwrap_or_default();
+        let stalled = self.stalled_groups(now, map);
+        let sync_of = |vitals: &Vitals| {
+            if is_hung(vitals) && stalled.is_empty() {
+                vitals.measurements.sync
+            } else {
+                Some(vitals.measurements.disk_time())
+            }
+        };
+        let sync = self.peers.recent(now).filter_map(|(_, vitals)| sync_of(vitals)).max().unwrap_or_default();
         // A vote waits for the running sync and for its own. The third is a margin.
         let steps = u32::try_from(3 * sync.as_millis() / VOTE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
-        let ranking = Ranking { ranks: ranks.collect(), vote_time: VOTE_TIME_STEP * steps.min(MAX_VOTE_STEPS) };
-        let is_new = |id: &MemberId| ranking.of(*id) == Rank::Hung && self.ranking.of(*id) != Rank::Hung;
-        let hung = ranking.ranks.keys().copied().filter(is_new).collect();
-        if *self.ranking != ranking {
-            self.ranking = Arc::new(ranking);
+        let ranking =
+            Ranking { ranks: ranks.collect(), stalled, vote_time: VOTE_TIME_STEP * steps.min(MAX_VOTE_STEPS) };
+        if *self.ranking == ranking {
+            return Vec::new();
         }
-        hung
+        let before = std::mem::replace(&mut self.ranking, Arc::new(ranking));
+        let has_left =
+            |id, group| self.ranking.of_replica(id, group) == Rank::Hung && before.of_replica(id, group) != Rank::Hung;
+        let has_left_any =
+            |id: &MemberId| voters_by_group(map).any(|(group, voters)| voters.contains(id) && has_left(*id, group));
+        self.ranking.ranks.keys().copied().filter(has_left_any).collect()
+    }
+
+    /// Returns the groups in which no majority is much faster than a hung disk. Disks that hang together are not found at the same time.
+    fn stalled_groups(&self, now: Instant, map: &Map) -> BTreeSet<GroupId> {
+        let running = || self.peers.running(now).chain([(self.member, &self.vitals)]);
+        if !running().any(|(_, vitals)| is_hung(vitals)) || planted(Bug::NeededMemberLeaves) {
+            return BTreeSet::new();
+        }
+        let running = BTreeMap::from_iter(running());
+        let is_stalled = |voters: &[MemberId]| {
+            let vitals = || voters.iter().filter_map(|id| running.get(id));
+            vitals().filter(|it| is_hung(it)).map(|it| it.measurements.unfinished).max().is_some_and(|age| {
+                vitals().filter(|it| !is_hung(it) && it.measurements.disk_time() <= age / FACTOR).count()
+                    <= voters.len() / 2
+            })
+        };
+        voters_by_group(map).filter(|(_, voters)| is_stalled(voters)).map(|(group, _)| group).collect()
     }
 
     /// Returns the members whose previous path has failed.
-    fn update_paths(&mut self, paths: Paths, is_connected: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
+    fn update_paths(&mut self, now: Instant, paths: Paths, is_connected: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
         let before = std::mem::replace(&mut self.paths, paths);
         let has_no_path = |to| !self.paths.contains_key(&to) && !is_connected(to);
-        let failed = before.iter().filter(|(to, relay)| !is_connected(relay.through) || has_no_path(**to));
+        let failed =
+            before.iter().filter(|(to, relay)| !self.peers.can_relay(now, relay.through, **to) || has_no_path(**to));
         failed.chain(self.paths.iter().filter(|(to, _)| !before.contains_key(to))).map(|(to, _)| *to).collect()
     }
 
@@ -133,10 +162,17 @@ impl Monitor {
         &self.paths
     }
 
+    /// Whether the runtime should read from its device a few times per second. Followers read little, so a leader with slow reads
+    /// could not compare itself with them, and would seem to recover as a follower.
+    pub fn needs_probes(&self, now: Instant) -> bool {
+        self.all_vitals(now).any(|(_, vitals)| vitals.measurements.read >= Some(SLOW_READ / 2))
+    }
+
     /// Returns the fault because of which clients should use another member. A slow disk does not delay the requests that it forwards.
     pub fn obstacle(&self, now: Instant) -> Option<Fault> {
         self.vitals.fault.filter(|fault| match fault.current_cause() {
-            Some(Cause::HungDisk) => true,
+            // If all disks hang, no other member is better, and reads still work.
+            Some(Cause::HungDisk) => self.peers.recent(now).map(|(_, other)| !is_hung(other)).max().unwrap_or(true),
             Some(Cause::StarvedCpu | Cause::Pauses) => self.peers.recent(now).any(|(_, other)| other.fault.is_none()),
             Some(Cause::SlowDisk | Cause::SlowReads) | None => false,
         })
@@ -162,4 +198,12 @@ impl Monitor {
         let is_direct = |relay: &Relay| relay.through != self.member && !self.paths.contains_key(&relay.through);
         assert!(self.paths.values().all(is_direct), "a frame passes at most one relay: {:?}", self.paths);
     }
+}
+
+fn is_hung(vitals: &Vitals) -> bool {
+    Rank::of(vitals.fault) == Rank::Hung
+}
+
+fn voters_by_group(map: &Map) -> impl Iterator<Item = (GroupId, &[MemberId])> {
+    map.groups().filter_map(|group| Some((group, map.group(group)?.0)))
 }

@@ -106,11 +106,22 @@ impl Peers {
     /// Returns the healthiest member that has links to both ends. Among equals, the current relay stays.
     fn choose_relay(&self, now: Instant, to: MemberId) -> Option<MemberId> {
         let current = self.0[&to].relay;
-        let is_able = |peer: &Peer| {
-            peer.down_since.is_none() && now < peer.heard_until && !peer.vitals.disconnected.contains(&to)
-        };
-        let able = self.0.iter().filter(|(_, peer)| is_able(peer));
+        let able = self.0.iter().filter(|(id, _)| self.can_relay(now, **id, to));
         able.min_by_key(|(id, peer)| (Rank::of(peer.vitals.fault), Some(**id) != current)).map(|(id, _)| *id)
+    }
+
+    pub(super) fn can_relay(&self, now: Instant, relay: MemberId, to: MemberId) -> bool {
+        self.0.get(&relay).is_some_and(|peer| {
+            peer.down_since.is_none() && now < peer.heard_until && !peer.vitals.disconnected.contains(&to)
+        })
+    }
+
+    /// Returns the members that run. Those of an older release have a connection, but send no vitals.
+    pub(super) fn running(&self, now: Instant) -> impl Iterator<Item = (MemberId, &Vitals)> {
+        self.0
+            .iter()
+            .filter(move |(_, peer)| peer.is_connected || now < peer.heard_until)
+            .map(|(id, peer)| (*id, &peer.vitals))
     }
 
     pub(super) fn paths(&self) -> Paths {

@@ -1,9 +1,9 @@
 //! The health of all members, as far as lanes need it to choose leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use annulus_types::id::MemberId;
+use annulus_types::id::{GroupId, MemberId};
 
 use crate::health::vitals::{Cause, Fault};
 
@@ -14,7 +14,7 @@ pub enum Rank {
     Healthy,
     Probation,
     Slow,
-    /// Its replicas take no requests and no messages.
+    /// Its replicas take no requests and no messages, unless their groups need them.
     Hung,
 }
 
@@ -34,6 +34,8 @@ impl Rank {
 pub struct Ranking {
     /// The members that are not healthy.
     pub ranks: BTreeMap<MemberId, Rank>,
+    /// The groups that have no majority without a hung disk. They keep their leaders, which can still serve reads.
+    pub stalled: BTreeSet<GroupId>,
     /// Time that the slowest member may need to store a vote.
     pub vote_time: Duration,
 }
@@ -42,5 +44,13 @@ impl Ranking {
     /// Returns the rank of a member.
     pub fn of(&self, member: MemberId) -> Rank {
         self.ranks.get(&member).copied().unwrap_or_default()
+    }
+
+    /// Returns the rank of a member's replica. A sync that seems to hang may still end, so a stalled group waits for it.
+    pub fn of_replica(&self, member: MemberId, group: GroupId) -> Rank {
+        match self.of(member) {
+            Rank::Hung if self.stalled.contains(&group) => Rank::Slow,
+            rank => rank,
+        }
     }
 }

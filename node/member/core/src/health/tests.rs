@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::id::GroupId;
 use crate::map::Map;
 use crate::membership::tests::{id, map};
 use crate::time::Instant;
@@ -29,6 +30,15 @@ fn cpu(wait_ms: u64, used_ms: u64) -> Sample {
 
 fn unfinished(age_ms: u64) -> Sample {
     Sample { unfinished: ms(age_ms), ..Sample::default() }
+}
+
+fn reads(time_ms: u64) -> Sample {
+    Sample { read: Some(ms(time_ms)), ..Sample::default() }
+}
+
+/// Only the disk of the first member hangs.
+fn hung(age_ms: u64) -> [Sample; 3] {
+    [unfinished(age_ms), syncs(1), syncs(1)]
 }
 
 impl Store {
@@ -84,7 +94,7 @@ fn the_probation_doubles_with_each_relapse_and_is_short_again_after_a_long_time(
     let mut store = Store::new();
     let probations = [0, 0, 0, 0, 0, 0, 0, 0, 1_800_000].map(|healthy_ms| {
         store.run(healthy_ms, [Sample::default(); 3]);
-        assert_eq!(store.run(50, [2000, 0, 0].map(unfinished))[0], Rank::Hung);
+        assert_eq!(store.run(1000, hung(2000))[0], Rank::Hung);
         (1..1000).find(|_| store.run(1000, [Sample::default(); 3]) == HEALTHY).unwrap()
     });
     assert_eq!(probations, [10, 20, 40, 80, 160, 320, 600, 600, 10]);
@@ -97,15 +107,69 @@ fn disks_that_hang_together_are_reported_later_and_have_no_probation() {
         assert_eq!(store.run(50, [unfinished(age_ms); 3]), HEALTHY);
     }
     assert_eq!(store.run(50, [unfinished(10_000); 3]), [Rank::Hung; 3]);
+    store.run(50, [unfinished(10_000); 3]);
+    assert!(store.monitors.iter().all(|it| it.obstacle(store.now).is_none() && it.ranking().stalled.len() == 3));
     store.run(50, [0, 0, 10_050].map(unfinished));
     assert_eq!(store.run(50, [Sample::default(); 3]), HEALTHY);
 }
 
 #[test]
-fn a_disk_gets_more_time_if_no_group_can_continue_without_it() {
+fn a_hung_disk_stays_in_a_group_that_has_lost_another_replica() {
     let mut store = Store::new();
-    store.map.replication_factor = 1;
-    assert_eq!(store.run(50, [9000, 0, 0].map(unfinished)), HEALTHY);
+    for (cut, expected) in [(vec![], Rank::Hung), (vec![[1, 2], [2, 3]], Rank::Slow), (vec![], Rank::Hung)] {
+        store.cut = cut;
+        store.run(2500, hung(3000));
+        assert_eq!([0, 2].map(|at| store.monitors[at].ranking().of_replica(id(1), GroupId(1))), [expected; 2]);
+    }
+}
+
+#[test]
+fn a_slow_disk_does_not_recover_because_another_member_is_lost() {
+    let mut store = Store::new();
+    store.run(1000, hung(2000));
+    store.cut = vec![[1, 2], [2, 3]];
+    assert_eq!(store.run(30_000, [2300, 1, 1].map(syncs))[0], Rank::Slow);
+}
+
+#[test]
+fn idle_disks_are_not_faster() {
+    let (mut store, idle) = (Store::new(), Sample::default());
+    assert_eq!(store.run(1000, [unfinished(9000), idle, idle]), HEALTHY);
+    assert!(!store.monitors[1].needs_probes(store.now));
+    assert_eq!(store.run(6000, [reads(100), syncs(1), syncs(1)]), HEALTHY);
+    assert!(store.monitors.iter().all(|it| it.needs_probes(store.now)));
+    assert_eq!(store.run(6000, [reads(100); 3]), HEALTHY);
+    assert_eq!(store.run(7000, [100, 1, 1].map(reads))[0], Rank::Slow);
+}
+
+#[test]
+fn a_pause_does_not_reset_the_age_of_a_hung_sync() {
+    let mut store = Store::new();
+    store.run(1000, hung(30_000));
+    assert_eq!(store.run(50, [Sample { cpu_wait: ms(950), ..unfinished(31_000) }, syncs(1), syncs(1)])[0], Rank::Hung);
+    assert_eq!(store.monitors[0].vitals().fault.unwrap().took, ms(30_000));
+}
+
+#[test]
+fn a_relapse_during_the_probation_doubles_it_but_a_short_gap_does_not() {
+    let mut store = Store::new();
+    let probations = [2000, 2000, 6000, 2000].map(|gap_ms| {
+        store.run(1000, hung(2000));
+        store.run(gap_ms, [syncs(1); 3]);
+        (store.monitors[0].vitals().fault.unwrap().probation.unwrap() + ms(gap_ms)).as_secs()
+    });
+    assert_eq!(probations, [10, 10, 10, 20]);
+}
+
+#[test]
+fn open_requests_end_when_their_relay_loses_its_link_and_another_takes_over() {
+    let (map, mut monitor) = (map(1, 1, &[1, 2, 3, 4, 5]), Monitor::new(id(1)));
+    let lost = [(0, vec![]), (400_000, vec![]), (450_000, vec![]), (500_000, vec![id(2)])].map(|(at, disconnected)| {
+        monitor.receive(Instant(at), id(3), Path::Direct, Vitals { disconnected, ..Vitals::default() });
+        monitor.receive(Instant(at), id(4), Path::Direct, Vitals::default());
+        monitor.sample(Instant(at), Sample::default(), &map, |to| to != id(2)).lost == [id(2)]
+    });
+    assert_eq!((lost, monitor.paths()[&id(2)].through), ([false, true, false, true], id(4)));
 }
 
 #[test]
@@ -114,8 +178,9 @@ fn a_member_that_waits_for_the_cpu_because_it_does_more_work_is_not_starved() {
     let mut store = Store::new();
     assert_eq!(store.run(6000, [cpu(50, 1), cpu(0, 15), cpu(0, 15)])[0], Rank::Slow);
     assert_eq!(store.monitors[0].obstacle(store.now).map(|fault| fault.cause), Some(Cause::StarvedCpu));
-    let ranks = store.run(6000, [cpu(0, 15), cpu(50, 1), cpu(0, 15)]);
+    let ranks = store.run(6000, [cpu(0, 15), cpu(50, 30), cpu(0, 15)]);
     assert_eq!(ranks[1], Rank::Healthy, "it may be slow because it has got the leaderships of the first");
+    assert_eq!(store.run(6000, [cpu(0, 15), cpu(50, 1), cpu(0, 15)])[1], Rank::Slow);
 }
 
 #[test]

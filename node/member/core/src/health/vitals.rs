@@ -57,6 +57,13 @@ pub enum Cause {
     Pauses,
 }
 
+impl Measurements {
+    /// Returns the time of a usual sync, or of the unfinished work if that is longer.
+    pub(super) fn disk_time(self) -> Duration {
+        self.unfinished.max(self.sync.unwrap_or_default())
+    }
+}
+
 impl Fault {
     /// Returns the cause, unless the fault has ended.
     pub fn current_cause(self) -> Option<Cause> {

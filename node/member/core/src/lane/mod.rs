@@ -340,6 +340,10 @@ impl<S: State> Lane<S> {
         self.ranking.of(self.settings.member)
     }
 
+    fn is_hung(&self, group: GroupId) -> bool {
+        self.ranking.of_replica(self.settings.member, group) == Rank::Hung
+    }
+
     /// Makes each partition reject clients until it has finished a restore.
     pub fn await_restore(&mut self, awaits: bool) {
         self.awaits_restore = awaits;
@@ -364,13 +368,13 @@ impl<S: State> Lane<S> {
     /// an error the round is incomplete, and the lane must not be used again.
     pub fn step(&mut self, now: Instant, input: Input) -> Result<(), Error> {
         match input {
-            Input::Request(request) if self.mode != Mode::Serving || self.rank() == Rank::Hung => {
+            Input::Request(request) if self.mode != Mode::Serving || self.is_hung(request.group) => {
                 self.round.replies.push((request.id, Reply::Refused(Refusal::NotLeader { leader: None })));
                 Ok(())
             }
             Input::Peer { .. } | Input::Tick if self.mode == Mode::Paused => Ok(()),
             // The responses would collect in memory, and leaders would count on a replica that stores nothing.
-            Input::Peer { .. } if self.rank() == Rank::Hung => Ok(()),
+            Input::Peer { message, .. } if self.is_hung(message.group) => Ok(()),
             Input::Request(request) => self.request(now, request),
             Input::Peer { from, message } => self.peer(now, from, message),
             Input::Tick => self.tick(now),

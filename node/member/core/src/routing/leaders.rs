@@ -50,14 +50,14 @@ pub trait View {
     fn leaders(&self) -> &LeaderCache;
     /// Whether the link to another member is up, or has a relay.
     fn is_up(&self, member: MemberId) -> bool;
-    /// Returns the health of a member, which can be this one.
-    fn rank(&self, member: MemberId) -> Rank;
+    /// Returns the health of a replica, which can be on this member.
+    fn rank(&self, member: MemberId, group: GroupId) -> Rank;
     /// Whether the store was recovered without this member.
     fn is_given_up(&self) -> bool;
 
-    /// Whether a member, which can be this one, replies to requests. If not, an attempt ends as not sent.
-    fn is_reachable(&self, member: MemberId) -> bool {
-        (member == self.member() || self.is_up(member)) && self.rank(member) != Rank::Hung
+    /// Whether a member, which can be this one, replies to requests for a group. If not, an attempt ends as not sent.
+    fn is_reachable(&self, member: MemberId, group: GroupId) -> bool {
+        (member == self.member() || self.is_up(member)) && self.rank(member, group) != Rank::Hung
     }
 
     /// Chooses the group's leader, or else a member that may know it. `attempt` rotates through the replicas. Returns `None` if the map
@@ -66,13 +66,13 @@ pub trait View {
         let (replicas, preferred) = map.group(group)?;
         let (own, rotated) = (self.member(), || replicas[attempt % replicas.len()]);
         // A slow replica is late with its records and with the name of the leader.
-        let has_replica = replicas.contains(&own) && self.rank(own) < Rank::Slow;
+        let has_replica = replicas.contains(&own) && self.rank(own, group) < Rank::Slow;
         if has_replica && is_stale_read {
             // The local replica rejects the read if it is damaged.
             return Some(if attempt == 0 { own } else { rotated() });
         }
         Some(match self.leaders().get(group) {
-            Some(leader) if self.is_reachable(leader) => leader,
+            Some(leader) if self.is_reachable(leader, group) => leader,
             // The local replica is the first to learn of a new leader.
             _ if has_replica => own,
             None if attempt == 0 => preferred,
@@ -89,14 +89,14 @@ pub(super) fn learn_from_hint(view: &impl View, group: GroupId, responder: Membe
     if responder != view.member() || leader.is_some() {
         learn(view, group, responder, leader);
     }
-    leader.is_some_and(|leader| view.is_reachable(leader))
+    leader.is_some_and(|leader| view.is_reachable(leader, group))
 }
 
 /// Records the leader according to `responder`. A third member stays in the cache while it is reachable, because a lane may have set it
 /// since the request was sent.
 pub(super) fn learn(view: &impl View, group: GroupId, responder: MemberId, leader: Option<MemberId>) {
     let cached = view.leaders().get(group);
-    let is_outdated = |cached| cached == responder || (leader.is_some() && !view.is_reachable(cached));
+    let is_outdated = |cached| cached == responder || (leader.is_some() && !view.is_reachable(cached, group));
     if cached != leader && cached.is_none_or(is_outdated) {
         view.leaders().replace(group, cached, leader);
     }

@@ -41,8 +41,8 @@ impl View for Fixture {
         member != self.member && !self.down.contains(&member)
     }
 
-    fn rank(&self, member: MemberId) -> Rank {
-        self.ranking.of(member)
+    fn rank(&self, member: MemberId, group: GroupId) -> Rank {
+        self.ranking.of_replica(member, group)
     }
 
     fn is_given_up(&self) -> bool {
@@ -250,6 +250,6 @@ fn a_member_with_a_hung_disk_does_not_wait_for_its_own_replica() {
     view.ranking.ranks.insert(view.member, Rank::Hung);
     for is_stale_read in [false, true] {
         let targets = (0..3).filter_map(|attempt| view.choose_target(&view.map, GROUP, is_stale_read, attempt));
-        assert_eq!(targets.filter(|target| view.is_reachable(*target)).count(), 2);
+        assert_eq!(targets.filter(|target| view.is_reachable(*target, GROUP)).count(), 2);
     }
 }

@@ -84,8 +84,8 @@ impl View for NodeParts {
         self.links.is_up(member)
     }
 
-    fn rank(&self, member: MemberId) -> Rank {
-        self.shared.health.rank(member)
+    fn rank(&self, member: MemberId, group: GroupId) -> Rank {
+        self.shared.health.rank(member, group)
     }
 
     fn is_given_up(&self) -> bool {
@@ -111,7 +111,7 @@ impl NodeRouter {
         now: Instant,
         deadline: Instant,
     ) -> Attempt<'_> {
-        if !self.parts.is_reachable(member) {
+        if !self.parts.is_reachable(member, group) {
             return Attempt::NotSent;
         }
         let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
@@ -218,7 +218,7 @@ impl Router for NodeRouter {
     fn leadership(&self, map: &Map, group: GroupId) -> Leadership {
         let NodeParts { shared, links, clock, .. } = &self.parts;
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
-        if voters.contains(&shared.member) && self.parts.is_reachable(shared.member) {
+        if voters.contains(&shared.member) && self.parts.is_reachable(shared.member, group) {
             // The local replica knows whether it has a leader.
             return shared.leader(group).map_or(Leadership::Leaderless, Leadership::Led);
         }

@@ -102,7 +102,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         lane.adopt(map, |group| setup.shared.lane_of(group) == setup.lane as usize, now)?;
     }
     let space = checkpointer.space();
-    watch_volume(setup.lane, &space, &setup.shared);
+    watch_volume(setup.lane, &space, &setup.shared, setup.clock);
     let syncs = Arc::clone(&setup.shared.health.syncs);
     let limits = Limits { overlay_bytes: setup.overlay_max_bytes, overlay_age: setup.overlay_max_age };
     let flow = FlowControl::new(&mut lane, space, setup.budgets.flow, limits, now);
@@ -143,12 +143,12 @@ fn start_threads(driver: Arc<Driver>, wal: WalThread, checkpoints: CheckpointThr
 }
 
 /// The first lane starts to measure the reads and the free space for all lanes.
-fn watch_volume(lane: u32, space: &LaneSpace, shared: &Shared) {
+fn watch_volume(lane: u32, space: &LaneSpace, shared: &Arc<Shared>, clock: Clock) {
     if lane == 0 {
         let reads = Arc::clone(&shared.health.reads);
         space.volume().measure_reads(Box::new(move |bytes, read| reads.measure(bytes, read)));
-        let volume = space.volume().downgrade();
-        start("space".to_owned(), move || space::watch(&volume));
+        let (volume, shared) = (space.volume().downgrade(), Arc::clone(shared));
+        start("space".to_owned(), move || space::watch(&volume, &shared.health, clock));
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use annulus_core::health::{Monitor, Rank, Ranking};
-use annulus_core::id::MemberId;
+use annulus_core::id::{GroupId, MemberId};
 use annulus_core::membership::Serving;
 use prometheus_client::metrics::counter::Counter;
 
@@ -54,8 +54,8 @@ impl StoreHealth {
         self.has_faults.store(!ranking.ranks.is_empty(), Ordering::Relaxed);
     }
 
-    /// Returns the rank of one member.
-    pub fn rank(&self, member: MemberId) -> Rank {
-        if self.has_faults.load(Ordering::Relaxed) { self.ranking().of(member) } else { Rank::Healthy }
+    /// Returns the rank of one replica.
+    pub fn rank(&self, member: MemberId, group: GroupId) -> Rank {
+        if self.has_faults.load(Ordering::Relaxed) { self.ranking().of_replica(member, group) } else { Rank::Healthy }
     }
 }

@@ -228,8 +228,10 @@ impl Leadership {
             self.hand_over(node);
         }
         self.hand_over_if_full(node);
-        self.hand_over_if_slow(node, now);
-        self.hand_over_to_preferred(node, now);
+        if node.leads() && !self.needs_slow_vote(node, now) {
+            self.hand_over_if_slow(node, now);
+            self.hand_over_to_preferred(node, now);
+        }
     }
 
     /// Aborts a leadership transfer that has timed out, because the leader accepts no proposals during a transfer.
@@ -264,6 +266,13 @@ impl Leadership {
         {
             self.transfer(node, successor);
         }
+    }
+
+    /// Whether a successor would need the vote of a hung disk, or of this slow member. The group would have no leader until then.
+    fn needs_slow_vote(&self, node: &Node, now: Instant) -> bool {
+        let others = || node.voters().filter(|id| *id != node.member() && self.responds(node, now, *id)).count();
+        node.ranking().stalled.contains(&node.group())
+            || node.rank() != Rank::Healthy && others() <= node.voters().count() / 2
     }
 
     /// Transfers leadership to one of the healthiest followers, if this member is worse. The groups choose different ones.

@@ -147,9 +147,9 @@ impl Node {
         &self.ranking
     }
 
-    /// The health of this member.
+    /// The health of this replica.
     pub fn rank(&self) -> Rank {
-        self.ranking.of(self.member())
+        self.ranking.of_replica(self.member(), self.group)
     }
 
     /// Sets the health of the members.
