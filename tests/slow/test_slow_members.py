@@ -2,6 +2,7 @@
 
 import base64
 import http.client
+import itertools
 import json
 import os
 import signal
@@ -216,14 +217,19 @@ class SlowMembers(unittest.TestCase):
         with faults.slow_reads(self.faulty, 150):
             self.assert_served(after(15, run_load(self.members, get_cold_key, 19)))
             self.assert_reported("slow_reads", self.faulty)
-            self.assertNotIn("had a slow disk", self.logs())
+            self.assertNotIn(b"had a slow disk", b"".join(self.third.log))
 
     def test_no_leader_changes_if_all_disks_read_slowly(self) -> None:
         self.start_with_cold_keys()
         with self.leaders_stay_during(lambda member: faults.slow_reads(member, 60)):
-            for number in range(100):
-                get_cold_key(self.third, number)
-            self.assertGreater(metric([self.faulty], "disk_read_seconds_sum"), 5)
+            numbers = itertools.count()
+
+            def has_probed() -> bool:
+                get_cold_key(self.third, next(numbers))
+                return metric([self.second], "disk_read_seconds_count") >= reads + 20
+
+            reads = metric([self.second], "disk_read_seconds_count")
+            until("a follower has probed its disk for longer than a fault needs", has_probed)
 
     def test_gets_leave_a_member_whose_reads_hang(self) -> None:
         self.start_with_cold_keys()

@@ -73,9 +73,10 @@ impl Diagnosis {
             let is_worse = cause != Cause::HungDisk || !self.has(cause) && evidence.hangs_alone();
             let had_ended =
                 self.fault.is_some_and(|it| it.probation.is_some()) && now.since(self.seen_at) >= RELAPSE_AFTER;
-            if is_worse && (!std::mem::replace(&mut self.was_worse, true) || had_ended) {
-                let is_relapse = now.since(self.seen_at) < FORGOTTEN_AFTER;
-                let doubled = if is_relapse { 2 * self.probation } else { Duration::ZERO };
+            if is_worse && (!self.was_worse || had_ended) {
+                self.was_worse = true;
+                let is_remembered = now.since(self.seen_at) < FORGOTTEN_AFTER;
+                let doubled = if is_remembered { 2 * self.probation } else { Duration::ZERO };
                 self.probation = doubled.clamp(FIRST_PROBATION, tunable(MAX_PROBATION, 2 * FIRST_PROBATION));
             }
             (self.fault, self.seen_at) = (Some(Fault { cause, took, probation: None }), now);
@@ -149,7 +150,8 @@ impl Evidence<'_> {
     fn hangs_alone(&self) -> bool {
         is_majority(self.others.iter().filter_map(|Vitals { measurements: other, .. }| {
             let is_faster = other.disk_time() <= self.own.unfinished / FACTOR;
-            (other.sync.is_some() || !is_faster).then_some(is_faster)
+            let is_idle = other.sync.is_none() && is_faster;
+            (!is_idle).then_some(is_faster)
         }))
     }
 

@@ -10,9 +10,9 @@
 //! # Invariants
 //!
 //! - No guarantee about data depends on this module. A wrong result can only delay requests, or make their outcome unknown.
-//! - A member is slow only in comparison with a majority of the members that it reaches.
-//! - A slow member still votes and stores entries. It keeps leading a group that has no majority without it.
-//! - A member with a hung disk leaves only the groups that have a majority without it.
+//! - A member is slow only in comparison with a majority of the members that have measurements, or with the only other one.
+//! - A slow member still votes and stores entries. It keeps leading a group whose election would wait for its syncs.
+//! - A member with a hung disk stops serving only the groups that have a majority without it.
 //!
 //! # Why each member judges itself
 //!

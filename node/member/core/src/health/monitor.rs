@@ -10,7 +10,7 @@ use crate::bugs::{Bug, planted};
 use crate::health::diagnosis::{Diagnosis, Evidence, FACTOR, SLOW_READ};
 use crate::health::meter::{Meter, Sample};
 use crate::health::peers::{Path, Paths, Peers, Relay};
-use crate::health::ranking::{Rank, Ranking};
+use crate::health::ranking::{MAX_VOTE_TIME, Rank, Ranking};
 use crate::health::vitals::{Cause, Fault, HEALTH_LEVEL, Vitals};
 use crate::map::Map;
 use crate::time::Instant;
@@ -19,7 +19,6 @@ use crate::time::Instant;
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
 /// The time of a vote is rounded down to a multiple of this, so that the ranking rarely changes.
 const VOTE_TIME_STEP: Duration = Duration::from_millis(250);
-const MAX_VOTE_STEPS: u32 = 40;
 
 /// One member's knowledge of the health of its store.
 #[derive(Debug)]
@@ -93,35 +92,30 @@ impl Monitor {
         update
     }
 
-    /// Returns the members that have just left a group because their disks hang.
+    /// Returns the members that have just stopped serving a group because their disks hang.
     fn update_ranking(&mut self, now: Instant, map: &Map) -> Vec<MemberId> {
         let all = self.peers.last().chain([(self.member, &self.vitals)]);
         let ranks = all.map(|(id, vitals)| (id, Rank::of(vitals.fault))).filter(|(_, rank)| *rank != Rank::Healthy);
-        let stalled = self.stalled_groups(now, map);
-        let sync_of = |vitals: &Vitals| {
-            if is_hung(vitals) && stalled.is_empty() {
-                vitals.measurements.sync
-            } else {
-                Some(vitals.measurements.disk_time())
-            }
+        let vote_times =
+            self.all_vitals(now).map(|(id, vitals)| (id, vote_time(vitals))).filter(|(_, time)| !time.is_zero());
+        let ranking = Ranking {
+            ranks: ranks.collect(),
+            stalled: self.stalled_groups(now, map),
+            vote_times: vote_times.collect(),
         };
-        let sync = self.peers.recent(now).filter_map(|(_, vitals)| sync_of(vitals)).max().unwrap_or_default();
-        // A vote waits for the running sync and for its own. The third is a margin.
-        let steps = u32::try_from(3 * sync.as_millis() / VOTE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
-        let ranking =
-            Ranking { ranks: ranks.collect(), stalled, vote_time: VOTE_TIME_STEP * steps.min(MAX_VOTE_STEPS) };
         if *self.ranking == ranking {
             return Vec::new();
         }
         let before = std::mem::replace(&mut self.ranking, Arc::new(ranking));
-        let has_left =
+        let has_stopped =
             |id, group| self.ranking.of_replica(id, group) == Rank::Hung && before.of_replica(id, group) != Rank::Hung;
-        let has_left_any =
-            |id: &MemberId| voters_by_group(map).any(|(group, voters)| voters.contains(id) && has_left(*id, group));
-        self.ranking.ranks.keys().copied().filter(has_left_any).collect()
+        let has_stopped_any =
+            |id: &MemberId| voters_by_group(map).any(|(group, voters)| voters.contains(id) && has_stopped(*id, group));
+        self.ranking.ranks.keys().copied().filter(has_stopped_any).collect()
     }
 
-    /// Returns the groups in which no majority is much faster than a hung disk. Disks that hang together are not found at the same time.
+    /// Returns the groups in which no majority is much faster than a hung disk. Ranks are not enough: of disks that hang together,
+    /// one is found first.
     fn stalled_groups(&self, now: Instant, map: &Map) -> BTreeSet<GroupId> {
         let running = || self.peers.running(now).chain([(self.member, &self.vitals)]);
         if !running().any(|(_, vitals)| is_hung(vitals)) || planted(Bug::NeededMemberLeaves) {
@@ -165,14 +159,20 @@ impl Monitor {
     /// Whether the runtime should read from its device a few times per second. Followers read little, so a leader with slow reads
     /// could not compare itself with them, and would seem to recover as a follower.
     pub fn needs_probes(&self, now: Instant) -> bool {
-        self.all_vitals(now).any(|(_, vitals)| vitals.measurements.read >= Some(SLOW_READ / 2))
+        let has_fault = |vitals: &Vitals| vitals.fault.and_then(Fault::current_cause) == Some(Cause::SlowReads);
+        // A leader's own probes would lower the median of its reads.
+        has_fault(&self.vitals)
+            || self.peers.recent(now).any(|(_, other)| has_fault(other) || other.measurements.read >= Some(SLOW_READ))
     }
 
     /// Returns the fault because of which clients should use another member. A slow disk does not delay the requests that it forwards.
     pub fn obstacle(&self, now: Instant) -> Option<Fault> {
         self.vitals.fault.filter(|fault| match fault.current_cause() {
             // If all disks hang, no other member is better, and reads still work.
-            Some(Cause::HungDisk) => self.peers.recent(now).map(|(_, other)| !is_hung(other)).max().unwrap_or(true),
+            Some(Cause::HungDisk) => {
+                let is_alone = self.peers.recent(now).next().is_none();
+                is_alone || self.peers.recent(now).any(|(_, other)| !is_hung(other))
+            }
             Some(Cause::StarvedCpu | Cause::Pauses) => self.peers.recent(now).any(|(_, other)| other.fault.is_none()),
             Some(Cause::SlowDisk | Cause::SlowReads) | None => false,
         })
@@ -202,6 +202,15 @@ impl Monitor {
 
 fn is_hung(vitals: &Vitals) -> bool {
     Rank::of(vitals.fault) == Rank::Hung
+}
+
+fn vote_time(vitals: &Vitals) -> Duration {
+    // Only a stalled group waits for a sync that hangs.
+    let sync =
+        if is_hung(vitals) { vitals.measurements.sync.unwrap_or_default() } else { vitals.measurements.disk_time() };
+    // A vote waits for the running sync and for its own. The third is a margin.
+    let steps = u32::try_from(3 * sync.as_millis() / VOTE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
+    (VOTE_TIME_STEP * steps).min(MAX_VOTE_TIME)
 }
 
 fn voters_by_group(map: &Map) -> impl Iterator<Item = (GroupId, &[MemberId])> {

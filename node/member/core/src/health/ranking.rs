@@ -7,6 +7,9 @@ use annulus_types::id::{GroupId, MemberId};
 
 use crate::health::vitals::{Cause, Fault};
 
+/// Longest time for which a candidate waits for a vote.
+pub(super) const MAX_VOTE_TIME: Duration = Duration::from_secs(10);
+
 /// The fitness of a member to lead, from the best to the worst. A leader hands over to a follower with a better rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Rank {
@@ -36,14 +39,22 @@ pub struct Ranking {
     pub ranks: BTreeMap<MemberId, Rank>,
     /// The groups that have no majority without a hung disk. They keep their leaders, which can still serve reads.
     pub stalled: BTreeSet<GroupId>,
-    /// Time that the slowest member may need to store a vote.
-    pub vote_time: Duration,
+    /// The time that a member may need to store a vote, if its syncs are slow.
+    pub vote_times: BTreeMap<MemberId, Duration>,
 }
 
 impl Ranking {
     /// Returns the rank of a member.
     pub fn of(&self, member: MemberId) -> Rank {
         self.ranks.get(&member).copied().unwrap_or_default()
+    }
+
+    /// Returns the time that the slowest of these voters of a group may need.
+    pub fn vote_time(&self, group: GroupId, voters: impl Iterator<Item = MemberId>) -> Duration {
+        if self.stalled.contains(&group) {
+            return MAX_VOTE_TIME;
+        }
+        voters.filter_map(|id| self.vote_times.get(&id).copied()).max().unwrap_or_default()
     }
 
     /// Returns the rank of a member's replica. A sync that seems to hang may still end, so a stalled group waits for it.

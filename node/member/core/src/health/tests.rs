@@ -132,12 +132,20 @@ fn a_slow_disk_does_not_recover_because_another_member_is_lost() {
 }
 
 #[test]
+fn a_candidate_waits_only_for_the_disks_of_its_voters() {
+    let mut store = Store::new();
+    store.run(1000, [1000, 1, 1].map(syncs));
+    let time = |voter| store.monitors[2].ranking().vote_time(GroupId(1), std::iter::once(id(voter)));
+    assert_eq!([1, 2].map(time), [3000, 0].map(ms));
+}
+
+#[test]
 fn idle_disks_are_not_faster() {
     let (mut store, idle) = (Store::new(), Sample::default());
     assert_eq!(store.run(1000, [unfinished(9000), idle, idle]), HEALTHY);
     assert!(!store.monitors[1].needs_probes(store.now));
     assert_eq!(store.run(6000, [reads(100), syncs(1), syncs(1)]), HEALTHY);
-    assert!(store.monitors.iter().all(|it| it.needs_probes(store.now)));
+    assert_eq!([0, 1, 2].map(|at| store.monitors[at].needs_probes(store.now)), [false, true, true]);
     assert_eq!(store.run(6000, [reads(100); 3]), HEALTHY);
     assert_eq!(store.run(7000, [100, 1, 1].map(reads))[0], Rank::Slow);
 }

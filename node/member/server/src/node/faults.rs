@@ -90,7 +90,12 @@ pub(super) fn register(registry: &mut Registry, shared: &Arc<Shared>, clock: Clo
     let health = &shared.health;
     let (syncs, reads) = (health.syncs.histogram.clone(), health.reads.histogram.clone());
     registry.register_with_unit("wal_sync", "Time to write and sync the write-ahead log", Unit::Seconds, syncs);
-    registry.register_with_unit("disk_read", "Time of the reads that miss the member's cache", Unit::Seconds, reads);
+    registry.register_with_unit(
+        "disk_read",
+        "Time of the reads that miss the member's cache, and of probes",
+        Unit::Seconds,
+        reads,
+    );
     registry.register("elections", "Elections that this member has won, including transfers", health.elections.clone());
     registry.register_collector(Box::new(FaultCollector { shared: Arc::clone(shared), clock }));
 }

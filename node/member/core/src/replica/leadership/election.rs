@@ -105,8 +105,9 @@ impl Election {
     /// A member with a fault lets the others try first. A candidate waits for the votes from slow disks, which a new term would void.
     fn may_campaign(&self, node: &Node, records: &Records, now: Instant) -> bool {
         let delay = if node.rank() == Rank::Healthy { Duration::ZERO } else { node.election_timeout() };
-        let awaits_votes =
-            node.raft().state == StateRole::Candidate && now.since(self.asked_for_votes.1) < node.ranking().vote_time;
+        let others = node.voters().filter(|id| *id != node.member());
+        let awaits_votes = node.raft().state == StateRole::Candidate
+            && now.since(self.asked_for_votes.1) < node.ranking().vote_time(node.group(), others);
         now >= self.no_vote_until + delay && !awaits_votes && self.is_ready_to_lead(node, records)
     }
 

@@ -268,11 +268,11 @@ impl Leadership {
         }
     }
 
-    /// Whether a successor would need the vote of a hung disk, or of this slow member. The group would have no leader until then.
+    /// Whether a successor would need the vote of a hung disk, or of this member's slow one. The group would have no leader meanwhile.
     fn needs_slow_vote(&self, node: &Node, now: Instant) -> bool {
         let others = || node.voters().filter(|id| *id != node.member() && self.responds(node, now, *id)).count();
         node.ranking().stalled.contains(&node.group())
-            || node.rank() != Rank::Healthy && others() <= node.voters().count() / 2
+            || node.ranking().vote_times.contains_key(&node.member()) && others() <= node.voters().count() / 2
     }
 
     /// Transfers leadership to one of the healthiest followers, if this member is worse. The groups choose different ones.
