@@ -5,6 +5,7 @@ import http.client
 import itertools
 import json
 import os
+import re
 import signal
 import subprocess
 import time
@@ -66,14 +67,16 @@ class SlowMembers(unittest.TestCase):
         self.assertEqual([result for result in results if result.error][:5], [], self.logs())
         self.assertLess(percentile_s(0.9, results), limit_s, self.logs())
 
+    def status(self) -> str:
+        command = [os.environ["ANNULUS_BIN"], "status", "--endpoint", f"{self.third.ip}:{CLIENT_PORT}"]
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60).stdout
+
     def assert_reported(self, cause: str, *members: Member) -> None:
         listed = until("a fault is reported", lambda: self.third.json("GET /v1/ring").get("faults"), 10)
         self.assertEqual([fault["cause"] for fault in listed], [cause], listed)
-        command = [os.environ["ANNULUS_BIN"], "status", "--endpoint", f"{self.third.ip}:{CLIENT_PORT}"]
-        status = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
         summary = listed[0]["message"].split(":")[0]
         self.assertTrue(all(member.name in summary for member in members), summary)
-        self.assertIn(summary, status.stdout)
+        self.assertIn(summary, self.status())
 
     @contextmanager
     def served_during(self, fault: AbstractContextManager[None], within_s: int, for_s: int = 6) -> Iterator[None]:
@@ -205,6 +208,13 @@ class SlowMembers(unittest.TestCase):
                 self.assert_all_features_work(member)
         self.assert_served(run_load(self.members, put, 4))
         until("the link is up", lambda: "faults" not in self.third.json("GET /v1/ring"))
+
+    def test_the_status_names_the_links_of_a_member_that_has_no_relay(self) -> None:
+        self.start()
+        with faults.cut_link(self.faulty, self.second), faults.cut_link(self.faulty, self.third):
+            pattern = rf"{self.faulty.name} is not ready: .* but not to (\S+), (\S+)\."
+            reason = until("the status has the reason", lambda: re.search(pattern, self.status()))
+            self.assertCountEqual(reason.groups(), [self.second.name, self.third.name])
 
     def start_with_cold_keys(self) -> None:
         self.start(ANNULUS_CACHE_BYTES="1MiB", ANNULUS_OVERLAY_MAX_AGE="1s")

@@ -14,9 +14,10 @@ use annulus_command::output::{self, Format};
 use annulus_command::{faults, keyspaces, plan, ring, troubleshooting};
 use annulus_security::reports::Reports;
 use annulus_tls::unix_time;
+use futures_util::future::join_all;
 use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::args;
 
@@ -55,8 +56,8 @@ impl Health {
 /// Runs `annulus status`.
 pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
-    let mut ring = Ring::clone(&*client.ring().await?);
-    let nodes = client.nodes();
+    let (first, nodes) = (client.ring().await?, client.nodes());
+    let mut ring = trusted_ring(&nodes, &first).await;
     let (health, security, findings) =
         tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring), Findings::collect(&nodes, &ring));
     let findings = findings.recent(unix_time());
@@ -84,6 +85,25 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
         Some(problem) if ring.leaderless() == 0 => Err(Failure::Damaged(problem)),
         _ => check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER)),
     }
+}
+
+/// Replaces a ring that may come from a member with a hung disk. Such a member stores no new map, and misses elections.
+async fn trusted_ring(nodes: &Nodes, ring: &Ring) -> Ring {
+    if !ring.faults().iter().any(Fault::is_hung_disk) {
+        return ring.clone();
+    }
+    let others = ring.members.iter().filter(|member| !is_hung(ring, member.id));
+    let rings = join_all(others.map(|member| timeout(READY_TIMEOUT, nodes.ring(&member.client_address)))).await;
+    let rings = rings
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|other| other.cluster == ring.cluster && other.epoch >= ring.epoch);
+    rings.max_by_key(|other| other.epoch).unwrap_or_else(|| ring.clone())
+}
+
+fn is_hung(ring: &Ring, member: MemberId) -> bool {
+    ring.faults().iter().any(|fault| fault.member == member && fault.is_hung_disk())
 }
 
 /// Returns the faults that any member reports.
@@ -143,12 +163,13 @@ async fn replace_lost_leaders(client: &Client, ring: &mut Ring, health: &[Health
     let until = Instant::now() + limit;
     while has_lost_leader(ring, health) && Instant::now() < until {
         sleep(ELECTION_POLL).await;
-        match timeout_at(until, client.fresh_ring()).await {
-            Ok(Ok(fresh)) if fresh.members == ring.members => *ring = Ring::clone(&fresh),
-            // `health` describes the members of the older ring.
-            Ok(Ok(_)) => return,
-            _ => {}
+        let Ok(Ok(fresh)) = timeout_at(until, client.fresh_ring()).await else { continue };
+        let fresh = trusted_ring(&client.nodes(), &fresh).await;
+        // `health` describes the members of the older ring.
+        if fresh.members != ring.members {
+            return;
         }
+        *ring = fresh;
     }
 }
 
@@ -172,7 +193,9 @@ async fn learn_leaders(nodes: &Nodes, ring: &mut Ring, health: &[Health]) {
         requests.spawn(async move { (id, nodes.ring(&address).await) });
     }
     while let Some(joined) = requests.join_next().await {
-        if let Ok((member, Ok(known))) = joined {
+        if let Ok((member, Ok(known))) = joined
+            && !is_hung(&known, member)
+        {
             ring.learn_leaders(&known, member);
         }
     }
@@ -259,12 +282,29 @@ fn write_text(
     let is_denied = findings.0.iter().any(|report| report.presence == Presence::Denied);
     let denied = is_denied.then(|| "Checks and damage are shown only with the right `admin`.".to_owned());
     let damage = findings.last_check().into_iter().chain(denied).chain(findings.paragraphs(&Platform::Processes));
-    let advice = damage.chain(missing).chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
+    let advice = unready_members(ring, health, findings)
+        .into_iter()
+        .chain(damage)
+        .chain(missing)
+        .chain(remedy)
+        .chain(full_disks(ring, health))
+        .chain(ring.replica_advice());
     let advice = advice.chain(keyspaces.and_then(keyspaces::quota_warning));
     for line in advice.chain(security.summary()).chain(security.warnings(0, unix_time())) {
         writeln!(out, "\n{line}")?;
     }
     Ok(())
+}
+
+/// Returns a line for each running member that is not ready, unless its hung disk is the known cause.
+fn unready_members(ring: &Ring, health: &[Health], findings: &Findings) -> Option<String> {
+    let unready = ring::by_name(ring)
+        .into_iter()
+        .zip(health)
+        .filter(|(member, it)| it.alive && !it.ready && !is_hung(ring, member.id));
+    let reports = unready.filter_map(|(member, _)| findings.0.iter().find(|report| report.id == Some(member.id)));
+    Some(Vec::from_iter(reports.filter_map(|report| report.why_not_ready())).join("\n"))
+        .filter(|lines| !lines.is_empty())
 }
 
 /// Reports the members that are not alive, and the partitions that therefore have only one replica.

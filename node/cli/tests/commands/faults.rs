@@ -60,3 +60,14 @@ async fn status_fails_only_if_a_majority_needs_a_hung_disk() {
         assert_eq!(stderr.contains("Hung disks: node-2"), code == 4, "{stderr}");
     }
 }
+
+#[tokio::test]
+async fn status_through_a_hung_disk_shows_the_ring_of_another_member() {
+    let fakes = start([json!([fault(1, "hung_disk")]), json!([]), json!([])]).await;
+    fakes[1].set_ring(ring(CLUSTER, 7, &Vec::from_iter(fakes.iter().map(|fake| fake.address.as_str())), 1));
+    let (exit, stdout, stderr) = run(&fakes[0].address, &["status"]).await;
+    assert!(
+        exit == 0 && stdout.contains("epoch 7") && stdout.contains("stop no other one"),
+        "{exit}: {stdout}{stderr}"
+    );
+}

@@ -11,7 +11,11 @@ pub fn lines(faults: &[Fault]) -> Vec<String> {
         format!("{}{ended}: {}", fault.cause, fault.message)
     };
     let link = (!faults.is_empty()).then(|| troubleshooting::link(troubleshooting::FAULTS));
-    faults.iter().map(line).chain(link).collect()
+    let warning = faults
+        .iter()
+        .any(Fault::is_hung_disk)
+        .then(|| "A hung disk counts as a failed member, so stop no other one.".to_owned());
+    faults.iter().map(line).chain(warning).chain(link).collect()
 }
 
 /// Describes the partitions that need a hung disk for their majority. They can have a leader, but commit nothing.

@@ -68,6 +68,8 @@ pub struct Report {
     /// Whether it is still receiving replicas, for example those of an earlier member with its name.
     pub is_joining: bool,
     pub presence: Presence,
+    /// The reasons that the member gives for not being ready.
+    pub not_ready: Vec<String>,
     /// `None` if the member did not respond, or runs an older release.
     pub integrity: Option<Integrity>,
 }
@@ -76,6 +78,13 @@ impl Report {
     /// Whether the member itself has responded.
     pub fn responds(&self) -> bool {
         matches!(self.presence, Presence::Ready | Presence::NotReady)
+    }
+
+    /// Returns a sentence with the reasons why the member is not ready.
+    pub fn why_not_ready(&self) -> Option<String> {
+        let reasons = escape_line(self.not_ready.join("; ").as_bytes());
+        (self.presence == Presence::NotReady && !reasons.is_empty())
+            .then(|| format!("{} is not ready: {reasons}.", self.name))
     }
 
     pub(crate) fn damage(&self) -> &[Damage] {
@@ -98,6 +107,8 @@ impl Report {
 
     /// Returns `None` for a member whose successor is already in the ring.
     fn of(ring: &Ring, member: &Member, status: Result<Status, Error>) -> Option<Self> {
+        let reasons = status.iter().filter_map(|status| status.other.get("not_ready")?.as_array()).flatten();
+        let not_ready = reasons.filter_map(Value::as_str).map(str::to_owned).collect();
         let (presence, integrity) = match status {
             Ok(status) if status.id == member.id => {
                 let is_ready = status.other.get("ready") == Some(&Value::Bool(true));
@@ -120,6 +131,7 @@ impl Report {
             is_joining: member.state == MemberState::Joining,
             has_partitions: ring.assignments().iter().any(|assignment| assignment.replicas.contains(&member.id)),
             presence,
+            not_ready,
             integrity,
         })
     }
@@ -250,10 +262,10 @@ fn lost_writes(report: &Report) -> Option<String> {
     let remedy = match lost.folder.as_ref().map(|folder| escape_line(folder.as_bytes())) {
         Some(folder) => format!(
             "The store continues without them, and {name} keeps them in {folder}. Repeat the writes that you need. Then delete \
-             {folder}/lost-writes to end this report."
+             that folder to end this report, or only {folder}/lost-writes."
         ),
         None if lost.yields => format!("{name} has them, and sets its volume aside as soon as all other members run."),
-        None => "Start the members that are down. The log that a majority has then wins.".to_owned(),
+        None => "The log that a majority has wins within seconds. If members are down, start them.".to_owned(),
     };
     let reason = escape_line(lost.reason.as_bytes());
     Some(format!("Acknowledged writes were lost: {reason}. {remedy} See docs/damage.md#lost-writes"))
@@ -363,6 +375,7 @@ pub(crate) mod tests {
             has_partitions: true,
             is_joining: false,
             presence: Presence::Ready,
+            not_ready: Vec::new(),
             integrity: Some(serde_json::from_value(integrity).unwrap()),
         }
     }

@@ -216,6 +216,7 @@ fn report(member: &MemberStatus, status: &Result<AdminStatus, String>) -> Report
         // The counts are 0 while the operator can't read the map.
         has_partitions: member.replicas > 0 || matches!(member.state.as_str(), "Active" | "Unreachable"),
         presence,
+        not_ready: status.as_ref().map(|status| status.not_ready.clone()).unwrap_or_default(),
         integrity: status.as_ref().ok().and_then(|status| status.integrity.clone()),
     }
 }

@@ -24,7 +24,7 @@ const FAILED_SETTLES_US: u64 = 5 * SECOND;
 const SLOW_SETTLES_US: u64 = 15 * SECOND;
 /// Time of a request that waits for no slow member. Each slow member needs longer.
 const FAST_US: u64 = 50_000;
-/// Behind a sync of this time, so many rounds can wait that lanes take inputs only with each tick. A get then needs a few ticks.
+/// Behind a sync of this time, the waiting rounds can make a lane take inputs only with each tick. A get then needs a few ticks.
 const SYNC_WITH_BACKLOG_US: u64 = 1_500_000;
 const GET_WITH_BACKLOG_US: u64 = 200_000;
 /// Time in which one round per tick does not reach [`annulus_core::flow::MAX_ROUNDS_IN_FLIGHT`].

@@ -116,7 +116,10 @@ impl Outcome {
         }
         gaps.extend(missed.into_iter().map(|(name, missed)| {
             let (missed, others) = (partitions(missed), or_more(incomplete.len()));
-            format!("{name} took no part in the check of {missed}{others}. Check again when it is ready.")
+            let reason =
+                self.findings.0.iter().find(|report| report.name == name).and_then(|report| report.why_not_ready());
+            let reason = reason.map(|reason| reason + " ").unwrap_or_default();
+            format!("{name} took no part in the check of {missed}{others}. {reason}Check again when it is ready.")
         }));
         gaps.extend(self.silent().map(|(name, reason)| {
             format!("{name} does not report its damage: {reason}. Start it if it is down, and check again.")

@@ -98,11 +98,8 @@ impl Monitor {
         let ranks = all.map(|(id, vitals)| (id, Rank::of(vitals.fault))).filter(|(_, rank)| *rank != Rank::Healthy);
         let vote_times =
             self.all_vitals(now).map(|(id, vitals)| (id, vote_time(vitals))).filter(|(_, time)| !time.is_zero());
-        let ranking = Ranking {
-            ranks: ranks.collect(),
-            stalled: self.stalled_groups(now, map),
-            vote_times: vote_times.collect(),
-        };
+        let ranking =
+            Ranking { ranks: ranks.collect(), stalled: self.stalled_groups(map), vote_times: vote_times.collect() };
         if *self.ranking == ranking {
             return Vec::new();
         }
@@ -116,8 +113,8 @@ impl Monitor {
 
     /// Returns the groups in which no majority is much faster than a hung disk. Ranks are not enough: of disks that hang together,
     /// one is found first.
-    fn stalled_groups(&self, now: Instant, map: &Map) -> BTreeSet<GroupId> {
-        let running = || self.peers.running(now).chain([(self.member, &self.vitals)]);
+    fn stalled_groups(&self, map: &Map) -> BTreeSet<GroupId> {
+        let running = || self.peers.running().chain([(self.member, &self.vitals)]);
         if !running().any(|(_, vitals)| is_hung(vitals)) || planted(Bug::NeededMemberLeaves) {
             return BTreeSet::new();
         }

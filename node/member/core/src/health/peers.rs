@@ -116,11 +116,11 @@ impl Peers {
         })
     }
 
-    /// Returns the members that run. Those of an older release have a connection, but send no vitals.
-    pub(super) fn running(&self, now: Instant) -> impl Iterator<Item = (MemberId, &Vitals)> {
+    /// Returns the members that have a path. Vitals would show a crash too late for a leader to keep its majority.
+    pub(super) fn running(&self) -> impl Iterator<Item = (MemberId, &Vitals)> {
         self.0
             .iter()
-            .filter(move |(_, peer)| peer.is_connected || now < peer.heard_until)
+            .filter(|(_, peer)| peer.is_connected || peer.relayed_since.is_some())
             .map(|(id, peer)| (*id, &peer.vitals))
     }
 

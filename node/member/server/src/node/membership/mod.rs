@@ -386,7 +386,7 @@ impl Membership {
         };
         let voters = shared.voters(now);
         let unsettled = Unsettled::of(shared.member, map.as_deref(), voters);
-        let unsettled = unsettled.map(|reason| readiness::describe(reason, links));
+        let unsettled = unsettled.map(|reason| readiness::describe(reason, links, map.as_deref()));
         let (phase, is_stopping) = (shared.phase(), inner.stopping.load(Ordering::Relaxed));
         let can_serve = shared.can_serve(now) && !is_stopping;
         let fault = shared.health.monitor().obstacle(now).map(|fault| faults::describe("this member", fault));

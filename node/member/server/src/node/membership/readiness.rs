@@ -1,11 +1,15 @@
 //! The reasons why a member is not ready, as its status reports them.
 
+use annulus_core::map::Map;
 use annulus_core::membership::Unsettled;
 use annulus_core::recovery::{Phase, Rejection};
 
 use crate::runtime::Links;
 
-pub(super) fn describe(unsettled: Unsettled, links: &Links) -> String {
+/// Maximum number of members that a reason names.
+const MAX_NAMED: usize = 8;
+
+pub(super) fn describe(unsettled: Unsettled, links: &Links, map: Option<&Map>) -> String {
     match unsettled {
         Unsettled::NoMap => {
             "this member belongs to no cluster yet: it waits for its bootstrap, or to be added".to_owned()
@@ -14,8 +18,11 @@ pub(super) fn describe(unsettled: Unsettled, links: &Links) -> String {
         Unsettled::Behind { replicas, of } => {
             let peers = links.states();
             let up = peers.iter().filter(|(_, up)| *up).count();
+            let down = map.iter().flat_map(|map| &map.members).filter(|member| peers.contains(&(member.id, false)));
+            let down = Vec::from_iter(down.take(MAX_NAMED).map(|member| member.name.as_str())).join(", ");
+            let down = if down.is_empty() { down } else { format!(", but not to {down}") };
             format!(
-                "{replicas} of {of} replicas have no leader or are behind it (the member list counts as one); links to {up} of {} other members are up",
+                "{replicas} of {of} replicas have no leader or are behind it (the member list counts as one); links to {up} of {} other members are up{down}",
                 peers.len()
             )
         }
