@@ -225,9 +225,9 @@ class SlowMembers(unittest.TestCase):
     def test_gets_leave_a_member_with_slow_reads(self) -> None:
         self.start_with_cold_keys()
         with faults.slow_reads(self.faulty, 150):
-            self.assert_served(after(15, run_load(self.members, get_cold_key, 19)))
+            self.assert_served(after(15, run_load(self.members, get_cold_key, 25)))
             self.assert_reported("slow_reads", self.faulty)
-            self.assertNotIn(b"had a slow disk", b"".join(self.third.log))
+            self.assertEqual(self.faulty.status()["leaders"], 0, "without probes, its probation would be over")
 
     def test_no_leader_changes_if_all_disks_read_slowly(self) -> None:
         self.start_with_cold_keys()

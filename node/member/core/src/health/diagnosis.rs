@@ -70,7 +70,7 @@ impl Diagnosis {
     pub(super) fn update(&mut self, now: Instant, evidence: &Evidence) -> Option<Fault> {
         let slow = self.find_slowness(now, evidence);
         if let Some((cause, took)) = self.find_hung_disk(evidence).or(slow).or_else(|| evidence.find_pauses()) {
-            let is_worse = cause != Cause::HungDisk || !self.has(cause) && evidence.hangs_alone();
+            let is_worse = cause != Cause::HungDisk || evidence.hangs_alone();
             let had_ended =
                 self.fault.is_some_and(|it| it.probation.is_some()) && now.since(self.seen_at) >= RELAPSE_AFTER;
             if is_worse && (!self.was_worse || had_ended) {
@@ -111,10 +111,11 @@ impl Diagnosis {
             self.slow_since[row] = since;
             // In a quiet store, one slow sync is the median for seconds.
             let begins = latest >= threshold && since.is_some_and(|since| now.since(since) >= SLOW_FOR);
-            // The conditions are weaker, so that the fault neither comes and goes, nor ends when another member fails.
+            // The conditions are weaker, so that the fault neither comes and goes, nor ends when others fail or are not heard.
+            let mut faster = evidence.compare(cause, took / 2).peekable();
             let continues = self.has(cause)
                 && took >= threshold / 2
-                && evidence.compare(cause, took / 2).any(|is_faster| is_faster);
+                && (faster.peek().is_none() || faster.any(|is_faster| is_faster));
             found = found.or((begins || continues).then_some((cause, took)));
         }
         found

@@ -156,10 +156,13 @@ impl Monitor {
     /// Whether the runtime should read from its device a few times per second. Followers read little, so a leader with slow reads
     /// could not compare itself with them, and would seem to recover as a follower.
     pub fn needs_probes(&self, now: Instant) -> bool {
-        let has_fault = |vitals: &Vitals| vitals.fault.and_then(Fault::current_cause) == Some(Cause::SlowReads);
-        // A leader's own probes would lower the median of its reads.
-        has_fault(&self.vitals)
-            || self.peers.recent(now).any(|(_, other)| has_fault(other) || other.measurements.read >= Some(SLOW_READ))
+        let reads_slowly = |vitals: &Vitals| {
+            vitals.measurements.read >= Some(SLOW_READ)
+                || vitals.fault.and_then(Fault::current_cause) == Some(Cause::SlowReads)
+        };
+        // A busy disk has measurements, and probes could lower their median.
+        let is_busy = self.vitals.measurements.read.is_some() && !self.vitals.measurements.unfinished.is_zero();
+        !is_busy && self.all_vitals(now).any(|(_, vitals)| reads_slowly(vitals))
     }
 
     /// Returns the fault because of which clients should use another member. A slow disk does not delay the requests that it forwards.

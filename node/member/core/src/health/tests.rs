@@ -129,6 +129,9 @@ fn a_slow_disk_does_not_recover_because_another_member_is_lost() {
     store.run(1000, hung(2000));
     store.cut = vec![[1, 2], [2, 3]];
     assert_eq!(store.run(30_000, [2300, 1, 1].map(syncs))[0], Rank::Slow);
+    store.cut.push([1, 3]);
+    store.run(5000, [2300, 1, 1].map(syncs));
+    assert_eq!(store.monitors[0].ranking().of(id(1)), Rank::Slow);
 }
 
 #[test]
@@ -140,12 +143,22 @@ fn a_candidate_waits_only_for_the_disks_of_its_voters() {
 }
 
 #[test]
+fn a_disk_that_began_to_hang_in_an_idle_store_has_a_probation() {
+    let mut store = Store::new();
+    store.run(50, [10_000, 0, 0].map(unfinished));
+    store.run(1000, hung(11_000));
+    assert_eq!(store.run(1000, [syncs(1); 3])[0], Rank::Probation);
+}
+
+#[test]
 fn idle_disks_are_not_faster() {
     let (mut store, idle) = (Store::new(), Sample::default());
     assert_eq!(store.run(1000, [unfinished(9000), idle, idle]), HEALTHY);
     assert!(!store.monitors[1].needs_probes(store.now));
-    assert_eq!(store.run(6000, [reads(100), syncs(1), syncs(1)]), HEALTHY);
+    assert_eq!(store.run(6000, [Sample { unfinished: ms(50), ..reads(100) }, syncs(1), syncs(1)]), HEALTHY);
     assert_eq!([0, 1, 2].map(|at| store.monitors[at].needs_probes(store.now)), [false, true, true]);
+    store.run(50, [idle; 3]);
+    assert!(store.monitors[0].needs_probes(store.now), "an election may have ended its reads");
     assert_eq!(store.run(6000, [reads(100); 3]), HEALTHY);
     assert_eq!(store.run(7000, [100, 1, 1].map(reads))[0], Rank::Slow);
 }
