@@ -142,7 +142,8 @@ impl Evidence<'_> {
                     let percent = if has_same_cause { 150 } else { 80 };
                     other.cpu_wait <= limit && other.cpu_used >= self.own.cpu_used * percent / 100
                 }
-                Cause::SlowReads => other.read?.max(other.unfinished) <= limit && !has_same_cause,
+                // The unfinished work can be a sync, which takes longer than a read.
+                Cause::SlowReads => other.read?.max(other.unfinished / FACTOR) <= limit && !has_same_cause,
                 _ => other.sync?.max(other.unfinished) <= limit,
             })
         })
