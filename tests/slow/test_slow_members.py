@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 
 import slow_faults as faults
 from slow_load import Result, after, percentile_s, run_load
-from slow_store import ADMIN_PORT, CLIENT_PORT, Member, RequestError, annulus, until
+from slow_store import ADMIN_PORT, CLIENT_PORT, PARTITIONS, Member, RequestError, annulus, until
 
 LEASE = {"ID": 7, "TTL": 10}
 # Each fault would delay a third of the requests by more.
@@ -30,6 +30,10 @@ def put(member: Member, number: int) -> None:
 def put_with_slow_syncs(member: Member, number: int) -> None:
     """At the start and the end of a checkpoint, a write waits for several syncs."""
     member.send(f"PUT /v1/kv/key-{number}", number, timeout_s=5)
+
+
+def put_with_very_slow_syncs(member: Member, number: int) -> None:
+    member.send(f"PUT /v1/kv/key-{number}?timeout=60s", number, timeout_s=65)
 
 
 def put_or_renew(member: Member, number: int) -> None:
@@ -159,8 +163,8 @@ class SlowMembers(unittest.TestCase):
             run_load(self.members, put, 5)
             self.assertIn(b"hung_disk", b"".join(self.third.log))
             os.kill(self.second.pid, signal.SIGKILL)
-            puts = [{"put": {"key": f"key-{number}", "value": "x"}} for number in range(32)]
-            until("a transaction commits", lambda: self.third.send("POST /v1/txn?timeout=30s", {"then": puts}, timeout_s=35), 120)
+            until("all groups have a leader", lambda: sum(it.status()["leaders"] for it in (self.faulty, self.third)) > PARTITIONS)
+            self.assert_served(run_load([self.third], put_with_very_slow_syncs, 2), limit_s=60)
 
     @contextmanager
     def leaders_stay_during(self, fault: Callable[[Member], AbstractContextManager[None]]) -> Iterator[None]:
