@@ -165,6 +165,11 @@ class SlowMembers(unittest.TestCase):
             os.kill(self.second.pid, signal.SIGKILL)
             until("all groups have a leader", lambda: sum(it.status()["leaders"] for it in (self.faulty, self.third)) > PARTITIONS)
             self.assert_served(run_load([self.third], put_with_very_slow_syncs, 2), limit_s=60)
+            # The second transaction waits for the decision of the first, and must not seem abandoned.
+            puts = {"then": [{"put": {"key": f"key-{number}", "value": "x"}} for number in range(32)]}
+            for _ in range(2):
+                self.third.send("POST /v1/txn?timeout=60s", puts, timeout_s=65)
+            until("the transactions are closed", lambda: metric([self.faulty, self.third], "txns_open") == 0, 120)
 
     @contextmanager
     def leaders_stay_during(self, fault: Callable[[Member], AbstractContextManager[None]]) -> Iterator[None]:

@@ -54,7 +54,7 @@ impl Member {
         env.counters.add(Fault::SnapshotHeld, u64::from(holds));
         match keys.filter(|_| !holds) {
             Some(keys) => {
-                let driver = Driver::new(Snapshot::new(keys, |key| map.partition_of(key)), deadline);
+                let driver = Driver::new(Snapshot::new(keys, |key| map.partition_of(key)), deadline, Duration::ZERO);
                 self.begin(Kind::Snapshot { driver, client, transaction }, deadline, env);
             }
             None => self.coordinate(transaction, client, deadline, env.rng.chance(plan.prechecks), env),
@@ -76,7 +76,8 @@ impl Member {
         let coordinator =
             env.meter.run(|| Coordinator::new(transaction, |key| map.partition_of(key), number, priority));
         let checks_first = forces_precheck || process.runner.contention.is_high();
-        let driver = Driver::new(if checks_first { coordinator.look_first() } else { coordinator }, deadline);
+        let coordinator = if checks_first { coordinator.look_first() } else { coordinator };
+        let driver = Driver::new(coordinator, deadline, process.calls.monitor.ranking().write_time);
         self.begin(Kind::Coordinator { driver, client, has_conditions }, deadline, env);
     }
 
@@ -84,8 +85,10 @@ impl Member {
     pub fn found_abandoned(&mut self, found: Vec<(GroupId, Pointer)>, env: &mut Environment) {
         for (group, pointer) in found {
             if let Some(found_in) = self.runner().recoveries.begin(group, &pointer.id) {
-                let (id, deadline) = (pointer.id.clone(), self.clock_at(env.events.now()) + Recoveries::TIMEOUT);
-                let driver = Driver::new(Recovery::new(pointer, found_in), deadline);
+                let write_time = self.calls().monitor.ranking().write_time;
+                let (id, deadline) =
+                    (pointer.id.clone(), self.clock_at(env.events.now()) + Recoveries::timeout(write_time));
+                let driver = Driver::new(Recovery::new(pointer, found_in), deadline, write_time);
                 self.begin(Kind::Recovery { driver, found_in, id }, deadline, env);
             }
         }

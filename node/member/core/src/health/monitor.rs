@@ -1,24 +1,21 @@
 //! The state machine that a runtime drives with its samples and with the vitals of other members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_types::id::{GroupId, MemberId};
+use annulus_types::id::MemberId;
 
-use crate::bugs::{Bug, planted};
-use crate::health::diagnosis::{Diagnosis, Evidence, FACTOR, SLOW_READ};
+use crate::health::diagnosis::{Diagnosis, Evidence, SLOW_READ};
 use crate::health::meter::{Meter, Sample};
 use crate::health::peers::{Path, Paths, Peers, Relay};
-use crate::health::ranking::{MAX_VOTE_TIME, Rank, Ranking};
+use crate::health::ranking::{Rank, Ranking};
 use crate::health::vitals::{Cause, Fault, HEALTH_LEVEL, Vitals};
 use crate::map::Map;
 use crate::time::Instant;
 
 /// Time between two vitals without news.
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
-/// The time of a vote is rounded down to a multiple of this, so that the ranking rarely changes.
-const VOTE_TIME_STEP: Duration = Duration::from_millis(250);
 
 /// One member's knowledge of the health of its store.
 #[derive(Debug)]
@@ -94,39 +91,14 @@ impl Monitor {
 
     /// Returns the members that have just stopped serving a group because their disks hang.
     fn update_ranking(&mut self, now: Instant, map: &Map) -> Vec<MemberId> {
-        let all = self.peers.last().chain([(self.member, &self.vitals)]);
-        let ranks = all.map(|(id, vitals)| (id, Rank::of(vitals.fault))).filter(|(_, rank)| *rank != Rank::Healthy);
-        let vote_times =
-            self.all_vitals(now).map(|(id, vitals)| (id, vote_time(vitals))).filter(|(_, time)| !time.is_zero());
+        let own = [(self.member, &self.vitals)];
         let ranking =
-            Ranking { ranks: ranks.collect(), stalled: self.stalled_groups(map), vote_times: vote_times.collect() };
+            Ranking::new(map, self.peers.last().chain(own), self.all_vitals(now), self.peers.running().chain(own));
         if *self.ranking == ranking {
             return Vec::new();
         }
         let before = std::mem::replace(&mut self.ranking, Arc::new(ranking));
-        let has_stopped =
-            |id, group| self.ranking.of_replica(id, group) == Rank::Hung && before.of_replica(id, group) != Rank::Hung;
-        let has_stopped_any =
-            |id: &MemberId| voters_by_group(map).any(|(group, voters)| voters.contains(id) && has_stopped(*id, group));
-        self.ranking.ranks.keys().copied().filter(has_stopped_any).collect()
-    }
-
-    /// Returns the groups in which no majority is much faster than a hung disk. Ranks are not enough: of disks that hang together,
-    /// one is found first.
-    fn stalled_groups(&self, map: &Map) -> BTreeSet<GroupId> {
-        let running = || self.peers.running().chain([(self.member, &self.vitals)]);
-        if !running().any(|(_, vitals)| is_hung(vitals)) || planted(Bug::NeededMemberLeaves) {
-            return BTreeSet::new();
-        }
-        let running = BTreeMap::from_iter(running());
-        let is_stalled = |voters: &[MemberId]| {
-            let vitals = || voters.iter().filter_map(|id| running.get(id));
-            vitals().filter(|it| is_hung(it)).map(|it| it.measurements.unfinished).max().is_some_and(|age| {
-                vitals().filter(|it| !is_hung(it) && it.measurements.disk_time() <= age / FACTOR).count()
-                    <= voters.len() / 2
-            })
-        };
-        voters_by_group(map).filter(|(_, voters)| is_stalled(voters)).map(|(group, _)| group).collect()
+        self.ranking.stopped_since(&before, map)
     }
 
     /// Returns the members whose previous path has failed.
@@ -171,7 +143,7 @@ impl Monitor {
             // If all disks hang, no other member is better, and reads still work.
             Some(Cause::HungDisk) => {
                 let is_alone = self.peers.recent(now).next().is_none();
-                is_alone || self.peers.recent(now).any(|(_, other)| !is_hung(other))
+                is_alone || self.peers.recent(now).any(|(_, other)| !other.is_hung())
             }
             Some(Cause::StarvedCpu | Cause::Pauses) => self.peers.recent(now).any(|(_, other)| other.fault.is_none()),
             Some(Cause::SlowDisk | Cause::SlowReads) | None => false,
@@ -198,21 +170,4 @@ impl Monitor {
         let is_direct = |relay: &Relay| relay.through != self.member && !self.paths.contains_key(&relay.through);
         assert!(self.paths.values().all(is_direct), "a frame passes at most one relay: {:?}", self.paths);
     }
-}
-
-fn is_hung(vitals: &Vitals) -> bool {
-    Rank::of(vitals.fault) == Rank::Hung
-}
-
-fn vote_time(vitals: &Vitals) -> Duration {
-    // Only a stalled group waits for a sync that hangs.
-    let sync =
-        if is_hung(vitals) { vitals.measurements.sync.unwrap_or_default() } else { vitals.measurements.disk_time() };
-    // A vote waits for the running sync and for its own. The third is a margin.
-    let steps = u32::try_from(3 * sync.as_millis() / VOTE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
-    (VOTE_TIME_STEP * steps).min(MAX_VOTE_TIME)
-}
-
-fn voters_by_group(map: &Map) -> impl Iterator<Item = (GroupId, &[MemberId])> {
-    map.groups().filter_map(|group| Some((group, map.group(group)?.0)))
 }

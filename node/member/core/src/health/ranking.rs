@@ -1,14 +1,19 @@
-//! The health of all members, as far as lanes need it to choose leaders.
+//! The health of all members, as far as lanes need it to choose leaders and timeouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId};
 
-use crate::health::vitals::{Cause, Fault};
+use crate::bugs::{Bug, planted};
+use crate::health::diagnosis::FACTOR;
+use crate::health::vitals::{Cause, Fault, Vitals};
+use crate::map::Map;
 
-/// Longest time for which a candidate waits for a vote.
-pub(super) const MAX_VOTE_TIME: Duration = Duration::from_secs(10);
+/// Longest expected time to store a vote or an entry.
+const MAX_STORE_TIME: Duration = Duration::from_secs(10);
+/// That time is rounded down to a multiple of this, so that the ranking rarely changes.
+const STORE_TIME_STEP: Duration = Duration::from_millis(250);
 
 /// The fitness of a member to lead, from the best to the worst. A leader hands over to a follower with a better rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -41,9 +46,45 @@ pub struct Ranking {
     pub stalled: BTreeSet<GroupId>,
     /// The time that a member may need to store a vote, if its syncs are slow.
     pub vote_times: BTreeMap<MemberId, Duration>,
+    /// The time that a write may take in the slowest group. It is zero while each group has a majority with fast disks.
+    pub write_time: Duration,
 }
 
 impl Ranking {
+    /// Ranks the members by their `last` vitals. `recent` has those that still count, and `running` those of the members with a path.
+    pub(super) fn new<'a>(
+        map: &Map,
+        last: impl Iterator<Item = (MemberId, &'a Vitals)>,
+        recent: impl Iterator<Item = (MemberId, &'a Vitals)>,
+        running: impl Iterator<Item = (MemberId, &'a Vitals)>,
+    ) -> Self {
+        let ranks = last.map(|(id, vitals)| (id, Rank::of(vitals.fault))).filter(|(_, rank)| *rank != Rank::Healthy);
+        let vote_times = recent.map(|(id, vitals)| (id, vote_time(vitals))).filter(|(_, time)| !time.is_zero());
+        let mut ranking = Self { ranks: ranks.collect(), vote_times: vote_times.collect(), ..Self::default() };
+        if ranking == Self::default() {
+            return ranking;
+        }
+        let running = BTreeMap::from_iter(running);
+        for (group, voters) in voters_by_group(map) {
+            let mut vitals = Vec::from_iter(voters.iter().filter_map(|id| running.get(id).copied()));
+            ranking.stalled.extend(is_stalled(&vitals, voters.len()).then_some(group));
+            vitals.sort_by_key(|it| it.measurements.disk_time());
+            if let Some(slowest_of_majority) = vitals.get(voters.len() / 2) {
+                ranking.write_time = ranking.write_time.max(store_time(slowest_of_majority.measurements.disk_time()));
+            }
+        }
+        ranking
+    }
+
+    /// Returns the members that have stopped serving a group because their disks hang.
+    pub(super) fn stopped_since(&self, before: &Self, map: &Map) -> Vec<MemberId> {
+        let has_stopped =
+            |id, group| self.of_replica(id, group) == Rank::Hung && before.of_replica(id, group) != Rank::Hung;
+        let has_stopped_any =
+            |id: &MemberId| voters_by_group(map).any(|(group, voters)| voters.contains(id) && has_stopped(*id, group));
+        self.ranks.keys().copied().filter(has_stopped_any).collect()
+    }
+
     /// Returns the rank of a member.
     pub fn of(&self, member: MemberId) -> Rank {
         self.ranks.get(&member).copied().unwrap_or_default()
@@ -52,7 +93,7 @@ impl Ranking {
     /// Returns the time that the slowest of these voters of a group may need.
     pub fn vote_time(&self, group: GroupId, voters: impl Iterator<Item = MemberId>) -> Duration {
         if self.stalled.contains(&group) {
-            return MAX_VOTE_TIME;
+            return MAX_STORE_TIME;
         }
         voters.filter_map(|id| self.vote_times.get(&id).copied()).max().unwrap_or_default()
     }
@@ -64,4 +105,32 @@ impl Ranking {
             rank => rank,
         }
     }
+}
+
+/// Whether no majority of a group is much faster than a hung disk. Ranks are not enough: of disks that hang together, one is found first.
+fn is_stalled(running: &[&Vitals], voters: usize) -> bool {
+    let age = running.iter().filter(|it| it.is_hung()).map(|it| it.measurements.unfinished).max();
+    let faster = |age: Duration| {
+        running.iter().filter(|it| !it.is_hung() && it.measurements.disk_time() <= age / FACTOR).count()
+    };
+    age.is_some_and(|age| faster(age) <= voters / 2) && !planted(Bug::NeededMemberLeaves)
+}
+
+fn vote_time(vitals: &Vitals) -> Duration {
+    // Only a stalled group waits for a sync that hangs.
+    store_time(if vitals.is_hung() {
+        vitals.measurements.sync.unwrap_or_default()
+    } else {
+        vitals.measurements.disk_time()
+    })
+}
+
+/// A record waits for the running sync and for its own. The third is a margin.
+fn store_time(sync: Duration) -> Duration {
+    let steps = u32::try_from(3 * sync.as_millis() / STORE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
+    (STORE_TIME_STEP * steps).min(MAX_STORE_TIME)
+}
+
+fn voters_by_group(map: &Map) -> impl Iterator<Item = (GroupId, &[MemberId])> {
+    map.groups().filter_map(|group| Some((group, map.group(group)?.0)))
 }

@@ -143,6 +143,18 @@ fn a_candidate_waits_only_for_the_disks_of_its_voters() {
 }
 
 #[test]
+fn writes_get_more_time_only_if_a_majority_needs_a_slow_disk() {
+    let lost = vec![[1, 2], [2, 3]];
+    for (times, cut, expected) in
+        [([1000, 1, 1], vec![], 0), ([1000, 500, 1], vec![], 1500), ([1000, 1, 1], lost, 3000)]
+    {
+        let mut store = Store { cut, ..Store::new() };
+        store.run(1000, times.map(syncs));
+        assert_eq!(store.monitors[2].ranking().write_time, ms(expected), "{times:?}");
+    }
+}
+
+#[test]
 fn a_disk_that_began_to_hang_in_an_idle_store_has_a_probation() {
     let mut store = Store::new();
     store.run(50, [10_000, 0, 0].map(unfinished));

@@ -57,6 +57,12 @@ pub enum Cause {
     Pauses,
 }
 
+impl Vitals {
+    pub(super) fn is_hung(&self) -> bool {
+        self.fault.and_then(Fault::current_cause) == Some(Cause::HungDisk)
+    }
+}
+
 impl Measurements {
     /// Returns the time of a usual sync, or of the unfinished work if that is longer.
     pub(super) fn disk_time(self) -> Duration {

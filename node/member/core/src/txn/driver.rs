@@ -88,6 +88,8 @@ pub struct Driver<M> {
     deadline: Option<Instant>,
     /// End of the machine's own delay.
     delayed_until: Option<Instant>,
+    /// Additional time for the requests after the answer. If they time out, the attempt is not closed.
+    write_time: Duration,
     open_requests: usize,
     has_answered: bool,
     stage: Stage,
@@ -104,10 +106,10 @@ enum Stage {
 }
 
 impl<M: Timed> Driver<M> {
-    /// Creates a driver. Its first input must be [`Input::Begin`].
-    pub fn new(machine: M, deadline: Instant) -> Self {
+    /// Creates a driver. Its first input must be [`Input::Begin`]. `write_time` is the time that a write may need because of slow disks.
+    pub fn new(machine: M, deadline: Instant, write_time: Duration) -> Self {
         let (deadline, stage) = (Some(deadline), Stage::Running);
-        Self { machine, deadline, delayed_until: None, open_requests: 0, has_answered: false, stage }
+        Self { machine, deadline, delayed_until: None, write_time, open_requests: 0, has_answered: false, stage }
     }
 
     /// Returns the machine, for its statistics.
@@ -143,6 +145,8 @@ impl<M: Timed> Driver<M> {
         }
         if let Some(deadline) = self.deadline {
             output.timeout = deadline.since(now).max(MIN_TIMEOUT);
+        } else if self.has_answered {
+            output.timeout += self.write_time;
         }
         output
     }
@@ -225,6 +229,7 @@ mod tests {
 
     const START: Instant = Instant(0);
     const DEADLINE: Instant = Instant(1_000_000);
+    const WRITE_TIME: Duration = Duration::from_secs(9);
 
     struct Run<M> {
         driver: Driver<M>,
@@ -233,7 +238,8 @@ mod tests {
 
     impl<M: Timed> Run<M> {
         fn begin(machine: M) -> (Self, Output<M::Answer>) {
-            let mut run = Self { driver: Driver::new(machine, DEADLINE), closes: DeferredCloses::default() };
+            let mut run =
+                Self { driver: Driver::new(machine, DEADLINE, WRITE_TIME), closes: DeferredCloses::default() };
             let output = run.step(START, Input::Begin);
             (run, output)
         }
@@ -292,7 +298,7 @@ mod tests {
         assert_eq!(run.driver.wake_at(), Some(DEADLINE));
         let commit = run.reply(Instant(DEADLINE.0 - 1), &prepares.requests[1], prepared());
         assert!(matches!(commit.answer, Some(Answer::Committed { then: true, .. })));
-        assert_eq!((decisions(&commit), commit.timeout), (vec![Decision::Then; 2], FINISH_TIMEOUT));
+        assert_eq!((decisions(&commit), commit.timeout), (vec![Decision::Then; 2], FINISH_TIMEOUT + WRITE_TIME));
         assert_eq!(run.driver.wake_at(), None, "the deadline no longer applies");
         for request in &commit.requests {
             let output = run.reply(DEADLINE, request, decided(Decision::Then));

@@ -23,8 +23,10 @@ pub struct Recoveries {
 }
 
 impl Recoveries {
-    /// Timeout of one recovery. After it, the next report starts a new one.
-    pub const TIMEOUT: Duration = Duration::from_secs(5);
+    /// Returns the timeout of one recovery, which needs three writes in sequence. After it, the next report starts a new one.
+    pub fn timeout(write_time: Duration) -> Duration {
+        Duration::from_secs(5) + 3 * write_time
+    }
 
     /// Handles a group's report of an attempt. Returns its partition if the caller must start a recovery, and later call [`Self::end`].
     pub fn begin(&mut self, group: GroupId, id: &Id) -> Option<PartitionId> {

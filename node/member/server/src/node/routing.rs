@@ -246,6 +246,10 @@ impl Router for NodeRouter {
         faults::list(&self.parts.shared, self.parts.clock.now())
     }
 
+    fn write_time(&self) -> Duration {
+        self.parts.shared.health.ranking().write_time
+    }
+
     fn sheds_clients(&self) -> bool {
         self.parts.shared.health.sheds_clients.load(Ordering::Relaxed)
     }

@@ -106,6 +106,11 @@ pub trait Router: 'static {
         None
     }
 
+    /// Returns [`annulus_core::health::Ranking::write_time`].
+    fn write_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Whether this member has served, and now can't. Unlike [`Self::status`], it is cheap.
     fn sheds_clients(&self) -> bool {
         false

@@ -20,7 +20,7 @@ use crate::runtime::Clock;
 
 /// Runs the drivers of one I/O thread.
 pub(super) struct Runner<R> {
-    router: Rc<R>,
+    pub(super) router: Rc<R>,
     /// Unlike tokio's clock, it includes suspension. A driver needs that to recognise late replies.
     pub(super) clock: Clock,
     closes: Rc<RefCell<DeferredCloses>>,

@@ -84,6 +84,11 @@ impl<R: Router + 'static> Transactions<R> {
         Self { state: Rc::new(State { runner: Runner::new(router), running, contention, metrics }) }
     }
 
+    /// Returns the time that a write may need because of slow disks.
+    pub fn write_time(&self) -> Duration {
+        self.state.runner.router.write_time()
+    }
+
     fn begin(&self) -> Option<Running<R>> {
         let running = &self.state.running;
         (running.get() < MAX_RUNNING).then(|| {
@@ -114,7 +119,7 @@ impl<R: Router + 'static> Transactions<R> {
             let _ = sender.send((outcome, phases));
         };
         if let Some(running) = self.begin() {
-            let mut driver = Driver::new(coordinator, started + timeout);
+            let mut driver = Driver::new(coordinator, started + timeout, self.write_time());
             // The task continues after the client has disconnected or has received the outcome.
             tokio::task::spawn_local(timing::scope(async move {
                 let State { runner, contention, metrics, .. } = &*running.0;
@@ -142,7 +147,7 @@ impl<R: Router + 'static> Transactions<R> {
     async fn run_here<M: Timed>(&self, machine: M, timeout: Duration) -> (M::Answer, Duration) {
         let (runner, mut result) = (&self.state.runner, None);
         let started = runner.clock.now();
-        let mut driver = Driver::new(machine, started + timeout);
+        let mut driver = Driver::new(machine, started + timeout, self.write_time());
         // The box keeps the futures of the HTTP handlers small.
         Box::pin(runner.drive(&mut driver, |_, answer, now| result = Some((answer, now.since(started))))).await;
         result.expect("a driver answers before it is over")

@@ -22,7 +22,7 @@ pub async fn recover_abandoned<R: Router + 'static>(
             let (transactions, recoveries) = (transactions.clone(), Rc::clone(&recoveries));
             tokio::task::spawn_local(async move {
                 let id = pointer.id.clone();
-                transactions.recover(pointer, partition, Recoveries::TIMEOUT).await;
+                transactions.recover(pointer, partition, Recoveries::timeout(transactions.write_time())).await;
                 recoveries.borrow_mut().end(partition, id);
             });
         }

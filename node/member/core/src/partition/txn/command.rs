@@ -1,5 +1,7 @@
 //! Commands to transactions, and their outcomes.
 
+use std::time::Duration;
+
 use annulus_types::id::PartitionId;
 use annulus_types::key::Key;
 use annulus_types::txn::{MAX_OPERATIONS, Name};
@@ -18,6 +20,13 @@ pub const MAX_OPEN: usize = 4096;
 /// Age at which an open transaction counts as abandoned. If its coordinator is only slow, it learns the outcome from
 /// the anchor.
 pub const ABANDONED_AFTER_MS: u64 = 1000;
+
+/// Extends [`ABANDONED_AFTER_MS`] for slow disks. A prepare in another partition can wait for the decision of an earlier
+/// transaction, and then for its own entry.
+pub fn abandoned_after_ms(write_time: Duration) -> u64 {
+    ABANDONED_AFTER_MS.saturating_add(u64::try_from(2 * write_time.as_millis()).unwrap_or(u64::MAX))
+}
+
 /// Retention of the outcome of a transaction with a client-chosen name, on the partition clock.
 pub const KEPT_MS: u64 = 10 * 60 * 1000;
 /// Retention of the outcome of a transaction with a generated name. It exceeds every transaction timeout, and no

@@ -14,8 +14,8 @@ use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::txn::codec::read_dones;
 use annulus_core::partition::txn::{
-    ABANDONED_AFTER_MS, Decision, Done, FailedConditions, Finished, Id, KEPT_MS, Known, MADE_UP_KEPT_MS, Name, Pointer,
-    View,
+    Decision, Done, FailedConditions, Finished, Id, KEPT_MS, Known, MADE_UP_KEPT_MS, Name, Pointer, View,
+    abandoned_after_ms,
 };
 use annulus_core::partition::{Consistency, Key};
 use annulus_core::txn::Transaction;
@@ -174,7 +174,8 @@ pub(crate) async fn get<R: Router + 'static>(
         } else if is_over {
             return written(edge, &fate(&name, TxnOutcome::Pending));
         }
-        let abandoned = found.open.into_values().filter(|(.., age_ms)| *age_ms >= ABANDONED_AFTER_MS);
+        let after_ms = abandoned_after_ms(edge.transactions.write_time());
+        let abandoned = found.open.into_values().filter(|(.., age_ms)| *age_ms >= after_ms);
         let recovering = abandoned.map(|(pointer, found_in, _)| async move {
             let id = pointer.id.clone();
             (id, edge.transactions.recover(pointer, found_in, time_left(deadline)).await)

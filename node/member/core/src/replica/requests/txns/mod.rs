@@ -307,15 +307,16 @@ impl Transactions {
     }
 }
 
-/// Reports transactions that are open for longer than [`txn::ABANDONED_AFTER_MS`].
+/// Reports transactions that are open for longer than [`txn::abandoned_after_ms`].
 pub fn find_abandoned(cx: &mut Context, node: &Node, records: &Records) {
     let Some(partition) = records.partition() else { return };
+    let after_ms = txn::abandoned_after_ms(node.ranking().write_time);
     // After a leader change, give coordinators the same time to find the new leader.
     let has_led_ms = records.clock_age(cx.now).as_millis();
-    let is_new = has_led_ms < u128::from(txn::ABANDONED_AFTER_MS);
+    let is_new = has_led_ms < u128::from(after_ms);
     if partition.open_count() == 0 || !node.leads() || !node.holds_own_term() || is_new {
         return;
     }
-    let found = partition.abandoned_txns(records.clock_ms(cx.now), txn::ABANDONED_AFTER_MS).take(MAX_ABANDONED);
+    let found = partition.abandoned_txns(records.clock_ms(cx.now), after_ms).take(MAX_ABANDONED);
     cx.round.abandoned.extend(found.map(|pointer| (node.group(), pointer)));
 }
