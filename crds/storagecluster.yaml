@@ -1758,7 +1758,7 @@ spec:
                             type: string
                           reason:
                             default: ''
-                            description: HungDisk, SlowDisk, SlowReads, StarvedCpu, Pauses or LinkDown. OtherFault is a cause that only newer members know.
+                            description: HungDisk, SlowDisk, SlowReads, SlowRounds, StarvedCpu, Pauses or LinkDown. OtherFault is a cause that only newer members know.
                             type: string
                           since:
                             default: ''

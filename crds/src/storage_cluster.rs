@@ -653,7 +653,7 @@ pub struct MemberStatus {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FaultStatus {
-    /// HungDisk, SlowDisk, SlowReads, StarvedCpu, Pauses or LinkDown. OtherFault is a cause that only newer members know.
+    /// HungDisk, SlowDisk, SlowReads, SlowRounds, StarvedCpu, Pauses or LinkDown. OtherFault is a cause that only newer members know.
     pub reason: String,
     /// Name of the member at the other end of a link that is down.
     #[serde(skip_serializing_if = "String::is_empty")]

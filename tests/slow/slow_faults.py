@@ -7,6 +7,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
 
 from slow_store import PEER_PORT, Member, RequestError, ip
 
@@ -14,9 +15,12 @@ HUNG_MS = 600_000
 
 
 @contextmanager
-def delayed_calls(member: Member, calls: str, delay_ms: int) -> Iterator[None]:
-    command = ["strace", "-f", "-o", os.devnull, f"--trace={calls}", f"--inject={calls}:delay_enter={delay_ms}ms"]
-    with subprocess.Popen([*command, "-p", str(member.pid)], stderr=subprocess.PIPE, text=True) as strace:
+def delayed_calls(member: Member, calls: str, delay_ms: int, every: int = 1, threads: tuple[str, ...] = ()) -> Iterator[None]:
+    """Delays one of `every` calls. `threads` has the prefixes of the names of the affected threads. The default is all."""
+    tasks = [task for task in Path(f"/proc/{member.pid}/task").iterdir() if threads and (task / "comm").read_text().startswith(threads)]
+    targets = [f"--attach={task.name}" for task in tasks] if threads else ["--follow-forks", f"--attach={member.pid}"]
+    command = ["strace", "-o", os.devnull, f"--trace={calls}", f"--inject={calls}:delay_enter={delay_ms}ms:when=1+{every}"]
+    with subprocess.Popen([*command, *targets], stderr=subprocess.PIPE, text=True) as strace:
         try:
             if "attached" not in (line := next(iter(strace.stderr or ()), "")):
                 raise AssertionError(f"strace can't delay the calls: {line}")
@@ -31,6 +35,16 @@ def slow_syncs(member: Member, delay_ms: int) -> AbstractContextManager[None]:
 
 def slow_reads(member: Member, delay_ms: int) -> AbstractContextManager[None]:
     return delayed_calls(member, "pread64", delay_ms)
+
+
+def limited_reads(member: Member) -> AbstractContextManager[None]:
+    """Like a volume at its limit, lets reads pass in bursts."""
+    return delayed_calls(member, "pread64", 60, every=25)
+
+
+def slow_rounds(member: Member) -> AbstractContextManager[None]:
+    """A round uses `write` to wake up the thread that sends its messages."""
+    return delayed_calls(member, "write", 200, threads=("lane-", "wal-"))
 
 
 @contextmanager

@@ -202,6 +202,11 @@ class SlowMembers(unittest.TestCase):
         with self.served_during(faults.starved_cpu(self.faulty), within_s=15):
             self.assert_reported("starved_cpu", self.faulty)
 
+    def test_requests_leave_a_member_with_slow_rounds(self) -> None:
+        self.start()
+        with self.served_during(faults.slow_rounds(self.faulty), within_s=15):
+            self.assert_reported("slow_rounds", self.faulty)
+
     def test_later_freezes_cost_nothing(self) -> None:
         self.start()
         with self.served_during(faults.freezes(self.faulty), within_s=11, for_s=9):
@@ -249,6 +254,15 @@ class SlowMembers(unittest.TestCase):
 
             reads = metric([self.second], "disk_read_seconds_count")
             until("a follower has probed its disk for longer than a fault needs", has_probed)
+
+    def test_no_leader_changes_if_reads_exceed_the_limit_of_a_volume(self) -> None:
+        self.start_with_cold_keys()
+        with self.leaders_stay_during(faults.limited_reads):
+            numbers, deadline = itertools.count(), time.monotonic() + 12
+            while time.monotonic() < deadline:
+                page = [{"request_range": {"key": cold_key(next(numbers) * 7), "keys_only": True}} for _ in range(50)]
+                self.third.send("POST /v3/kv/txn", {"success": page}, timeout_s=10)
+            self.assertGreater(metric([self.faulty], "disk_read_seconds_sum"), 6, "the leader has waited for its disk")
 
     def test_gets_leave_a_member_whose_reads_hang(self) -> None:
         self.start_with_cold_keys()

@@ -17,7 +17,7 @@ pub struct Fault {
     pub member: MemberId,
     /// Name of that member.
     pub name: String,
-    /// `hung_disk`, `slow_disk`, `slow_reads`, `starved_cpu`, `pauses` or `link_down`. Later releases can add causes.
+    /// `hung_disk`, `slow_disk`, `slow_reads`, `slow_rounds`, `starved_cpu`, `pauses` or `link_down`. Later releases can add causes.
     pub cause: String,
     /// The other end of a link that is down.
     #[serde(default, with = "wire::optional", skip_serializing_if = "Option::is_none")]

@@ -65,7 +65,9 @@ fn budget(scene: &Scene) -> Value {
 async fn a_slow_member_is_reported_once_and_is_not_replaced() {
     let (mut scene, names) = settled(3).await;
     let (pods, healthy_budget) = (scene.pod_uids(), budget(&scene));
-    for (cause, reason) in [("slow_disk", "SlowDisk"), ("slow_reads", "SlowReads"), ("newer", "OtherFault")] {
+    for (cause, reason) in
+        [("slow_disk", "SlowDisk"), ("slow_reads", "SlowReads"), ("slow_rounds", "SlowRounds"), ("newer", "OtherFault")]
+    {
         scene.nodes.add_fault(fault(&scene, &names[1], cause));
         rounds(&mut scene, 2).await;
         let (state, message) = condition(&scene, "Degraded");

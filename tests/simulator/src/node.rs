@@ -367,6 +367,7 @@ impl Member {
             NodeEvent::Round { lane } => {
                 env.work.rounds += 1;
                 self.calls().sensors.reads.end(lane, now);
+                self.calls().sensors.rounds.end(lane, now);
                 let output = env.meter.run(|| self.lanes()[lane].round(now))?;
                 env.counters.merge(&self.lanes()[lane].take_counters());
                 if let Some(record) = &mut env.keyspaces {
@@ -416,7 +417,8 @@ impl Member {
         let lane = &mut self.lanes()[number];
         if lane.schedule_round() {
             let read_us = self.slowness.read_us().inspect(|_| self.calls().sensors.reads.begin(number, now));
-            let delay = env.rng.within(10..=80) + read_us.unwrap_or_default();
+            self.calls().sensors.rounds.begin(number, now);
+            let delay = env.rng.within(10..=80) + read_us.unwrap_or_default() + self.slowness.round_us();
             env.events.after(delay, self.event(NodeEvent::Round { lane: number }));
         }
         let lane = &mut self.lanes()[number];

@@ -14,8 +14,9 @@ const BLOCKED_FOR: Duration = Duration::from_secs(4);
 /// The disk, the timer and the connections of a process.
 #[derive(Debug, Default)]
 pub(crate) struct Sensors {
-    pub(crate) syncs: DiskWork,
-    pub(crate) reads: DiskWork,
+    pub(crate) syncs: Work,
+    pub(crate) reads: Work,
+    pub(crate) rounds: Work,
     pub(crate) senders_of_vitals: BTreeSet<MemberId>,
     sampled_at: Option<Instant>,
     received_at: BTreeMap<MemberId, Instant>,
@@ -24,12 +25,12 @@ pub(crate) struct Sensors {
 
 /// One kind of work of all lanes.
 #[derive(Debug, Default)]
-pub(crate) struct DiskWork {
+pub(crate) struct Work {
     running_since: BTreeMap<usize, Instant>,
     longest: Option<Duration>,
 }
 
-impl DiskWork {
+impl Work {
     pub(crate) fn begin(&mut self, lane: usize, now: Instant) {
         self.running_since.entry(lane).or_insert(now);
     }
@@ -53,7 +54,9 @@ impl Sensors {
         let (sync, read) = (self.syncs.unfinished(now), self.reads.unfinished(now));
         Sample {
             sync: self.syncs.longest.take(),
+            device_reads: u32::from(self.reads.longest.is_some()),
             read: self.reads.longest.take(),
+            round: self.rounds.unfinished(now).unwrap_or_default(),
             unfinished: sync.max(read).unwrap_or_default(),
             cpu_wait: self.sampled_at.replace(now).map_or(Duration::ZERO, |before| now.since(before + interval)),
             cpu_used: Duration::ZERO,

@@ -7,6 +7,7 @@ const CAUSES = new Map([
   ['hung_disk', { label: 'Hung disk', remedy: 'Check the volume and the kernel log. If the disk stays hung, replace the member.' }],
   ['slow_disk', { label: 'Slow disk', remedy: DISK }],
   ['slow_reads', { label: 'Slow reads', remedy: DISK }],
+  ['slow_rounds', { label: 'Blocked threads', remedy: 'Check for swapping and a lack of memory. Otherwise restart the member.' }],
   ['starved_cpu', { label: 'Starved CPU', remedy: 'Give the member more CPU, or move other work off its machine.' }],
   ['pauses', { label: 'Pauses', remedy: 'Check the machine for swapping, and for a host that pauses it.' }],
   ['link_down', { label: 'Link down', remedy: 'Check the firewall rules and the routes between the peer ports of both members.' }],

@@ -7,12 +7,13 @@ use crate::id::Id;
 use crate::names::names;
 
 names! {
-    /// `hung_disk`: a sync does not return. `slow_disk`, `slow_reads`, `starved_cpu`: the member is much slower than most others.
+    /// `hung_disk`: a sync does not return. `slow_disk`, `slow_reads`, `slow_rounds`, `starved_cpu`: the member is much slower than most others.
     /// `pauses`: the whole process has stopped repeatedly. `link_down`: two running members don't reach each other.
     FaultCause {
         HungDisk = "hung_disk",
         SlowDisk = "slow_disk",
         SlowReads = "slow_reads",
+        SlowRounds = "slow_rounds",
         StarvedCpu = "starved_cpu",
         Pauses = "pauses",
         LinkDown = "link_down",

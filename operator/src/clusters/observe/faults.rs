@@ -61,6 +61,7 @@ fn reason(cause: &str) -> &'static str {
         Some(FaultCause::HungDisk) => "HungDisk",
         Some(FaultCause::SlowDisk) => "SlowDisk",
         Some(FaultCause::SlowReads) => "SlowReads",
+        Some(FaultCause::SlowRounds) => "SlowRounds",
         Some(FaultCause::StarvedCpu) => "StarvedCpu",
         Some(FaultCause::Pauses) => "Pauses",
         Some(FaultCause::LinkDown) => "LinkDown",

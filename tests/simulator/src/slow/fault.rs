@@ -15,6 +15,8 @@ pub enum Slowness {
     SlowSyncs(u64),
     /// Added to each round.
     SlowReads(u64),
+    /// Added to each round, without a read.
+    SlowRounds(u64),
     /// The process is paused at the start of each period. Short periods are a starved CPU, and long ones are freezes.
     Paused {
         period: u64,
@@ -24,12 +26,13 @@ pub enum Slowness {
 
 impl Slowness {
     pub(crate) fn draw(rng: &mut Rng) -> Self {
-        match rng.below(6) {
+        match rng.below(7) {
             0 => Self::HungSyncs,
             1 => Self::HungReads,
             2 => Self::SlowSyncs(rng.within(150_000..=900_000)),
             3 => Self::SlowReads(rng.within(80_000..=300_000)),
             4 => Self::Paused { period: 200_000, pause: 180_000 },
+            5 => Self::SlowRounds(rng.within(150_000..=300_000)),
             _ => Self::Paused { period: rng.within(3_000_000..=5_000_000), pause: rng.within(700_000..=2_000_000) },
         }
     }
@@ -47,6 +50,10 @@ impl Slowness {
 
     pub(crate) fn sync_us(self) -> u64 {
         if let Self::SlowSyncs(time) = self { time } else { 0 }
+    }
+
+    pub(crate) fn round_us(self) -> u64 {
+        if let Self::SlowRounds(time) = self { time } else { 0 }
     }
 
     /// Returns the time for which a round reads from the disk. Rounds usually find their pages in the cache.

@@ -6,36 +6,26 @@
 //! ```
 //!
 //! The probation doubles with each relapse.
-//!
-//! # Why load does not count as a fault
-//!
-//! The leader of a busy partition needs more CPU time and more reads than its followers. Its successor would be just as slow. So another
-//! member counts as faster only if it uses about as much CPU time. A member that has given up its leaderships for the same cause
-//! must use much more, and its reads don't count. An idle disk is neither fast nor slow.
 
 use std::time::Duration;
 
 use crate::bugs::{Bug, planted, tunable};
-use crate::health::meter::Sample;
-use crate::health::vitals::{Cause, Fault, Measurements, Vitals};
+use crate::health::evidence::{Evidence, FACTOR, SLOW_READ, is_majority};
+use crate::health::vitals::{Cause, Fault};
 use crate::time::Instant;
 
-/// A member is slow if it needs this multiple of the time of the others.
-pub(super) const FACTOR: u32 = 4;
-/// Time for which it must be slow. If all members become slow together, their vitals show that before.
+/// Time for which a member must be slow. If all members become slow together, their vitals show that before.
 const SLOW_FOR: Duration = Duration::from_secs(3);
-pub(super) const SLOW_READ: Duration = Duration::from_millis(40);
 /// Each cause of slowness, with the time below which no member is slow. A starved CPU also slows down syncs, so it is first.
-const THRESHOLDS: [(Cause, Duration); 3] = [
+const THRESHOLDS: [(Cause, Duration); 4] = [
     (Cause::StarvedCpu, Duration::from_millis(25)),
     (Cause::SlowDisk, Duration::from_millis(40)),
     (Cause::SlowReads, SLOW_READ),
+    (Cause::SlowRounds, Duration::from_millis(40)),
 ];
 /// Age of a sync or read from which a disk hangs: if other disks are fast, and in any case.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
 const ALWAYS_HUNG_AFTER: Duration = Duration::from_secs(10);
-/// Number of pauses that a member must have more than the others. Their vitals can lack one pause of the whole machine.
-const EXTRA_PAUSES: u32 = 2;
 /// Time for which a pause or a starved CPU counts as a current fault. Without its clients, a starved member seems to recover.
 const CPU_FAULT_LASTS: Duration = Duration::from_secs(10);
 const FIRST_PROBATION: Duration = Duration::from_secs(10);
@@ -44,14 +34,6 @@ const MAX_PROBATION: Duration = Duration::from_secs(600);
 const RELAPSE_AFTER: Duration = Duration::from_secs(5);
 /// Time without a fault after which the next probation is short again.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1800);
-
-/// The facts from which a member judges itself.
-pub(super) struct Evidence<'a> {
-    pub(super) sample: Sample,
-    pub(super) own: Measurements,
-    /// The recent vitals of the other members.
-    pub(super) others: &'a [&'a Vitals],
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Diagnosis {
@@ -62,7 +44,7 @@ pub(super) struct Diagnosis {
     was_worse: bool,
     probation: Duration,
     /// For each row of `THRESHOLDS`, the time since which this member is slower than a majority.
-    slow_since: [Option<Instant>; 3],
+    slow_since: [Option<Instant>; THRESHOLDS.len()],
 }
 
 impl Diagnosis {
@@ -120,52 +102,4 @@ impl Diagnosis {
         }
         found
     }
-}
-
-impl Evidence<'_> {
-    /// Returns the usual and the latest time of this member.
-    fn own_times(&self, cause: Cause) -> (Duration, Duration) {
-        match cause {
-            Cause::StarvedCpu => (self.own.cpu_wait, self.sample.cpu_wait),
-            Cause::SlowReads => (self.own.read.unwrap_or_default(), self.sample.read.unwrap_or_default()),
-            _ => (self.own.sync.unwrap_or_default(), self.sample.sync.unwrap_or_default()),
-        }
-    }
-
-    /// Returns for each member with a measurement whether it needs at most `limit`.
-    fn compare(&self, cause: Cause, limit: Duration) -> impl Iterator<Item = bool> {
-        self.others.iter().filter_map(move |Vitals { measurements: other, fault, .. }| {
-            let has_same_cause = fault.is_some_and(|fault| fault.cause == cause);
-            Some(match cause {
-                _ if planted(Bug::SlowWithoutComparison) => true,
-                Cause::StarvedCpu => {
-                    let percent = if has_same_cause { 150 } else { 80 };
-                    other.cpu_wait <= limit && other.cpu_used >= self.own.cpu_used * percent / 100
-                }
-                // The unfinished work can be a sync, which takes longer than a read.
-                Cause::SlowReads => other.read?.max(other.unfinished / FACTOR) <= limit && !has_same_cause,
-                _ => other.sync?.max(other.unfinished) <= limit,
-            })
-        })
-    }
-
-    fn hangs_alone(&self) -> bool {
-        is_majority(self.others.iter().filter_map(|Vitals { measurements: other, .. }| {
-            let is_faster = other.disk_time() <= self.own.unfinished / FACTOR;
-            let is_idle = other.sync.is_none() && is_faster;
-            (!is_idle).then_some(is_faster)
-        }))
-    }
-
-    fn find_pauses(&self) -> Option<(Cause, Duration)> {
-        let most = self.own.pauses.checked_sub(EXTRA_PAUSES).filter(|_| self.sample.is_pause())?;
-        let has_fewer = self.others.iter().map(|other| other.measurements.pauses <= most.min(self.own.pauses / 2));
-        is_majority(has_fewer).then_some((Cause::Pauses, self.sample.cpu_wait))
-    }
-}
-
-/// Whether the better members are a majority of the compared ones and this one. Between two members, the better one is enough.
-fn is_majority(is_better: impl Iterator<Item = bool>) -> bool {
-    let (better, all) = is_better.fold((0, 1), |(better, all), is_better| (better + usize::from(is_better), all + 1));
-    better > all / 2 || (better, all) == (1, 2)
 }

@@ -8,10 +8,10 @@ use crate::time::Instant;
 
 /// Time between two samples. It is shorter than the 100 ms after which Linux gives a throttled process new CPU time.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// Age up to which the samples of the disk count.
-const DISK_WINDOW: Duration = Duration::from_secs(5);
-/// Number of samples of the CPU that count. After a pause, a period would have too few.
-const CPU_SAMPLES: u32 = 60;
+/// Age up to which samples count for a median.
+const MEDIAN_WINDOW: Duration = Duration::from_secs(5);
+/// Number of samples that count for a mean. After a pause, a period would have too few.
+const MEAN_SAMPLES: u32 = 60;
 /// A timer that is late by this time shows a pause of the process.
 const PAUSE: Duration = Duration::from_millis(400);
 const PAUSE_WINDOW: Duration = Duration::from_secs(120);
@@ -23,6 +23,10 @@ pub struct Sample {
     pub sync: Option<Duration>,
     /// Time of the slowest read that has finished.
     pub read: Option<Duration>,
+    /// Number of finished reads that no cache of this machine has served.
+    pub device_reads: u32,
+    /// Age of the oldest running round.
+    pub round: Duration,
     /// Age of the oldest unfinished sync or read.
     pub unfinished: Duration,
     /// Delay of the timer of this sample.
@@ -41,6 +45,7 @@ impl Sample {
 pub(super) struct Meter {
     syncs: Window,
     reads: Window,
+    rounds: Window,
     latest: VecDeque<Sample>,
     /// The end and the length of each pause.
     pauses: VecDeque<(Instant, Duration)>,
@@ -59,18 +64,21 @@ impl Meter {
             time.saturating_sub(self.pauses.iter().map(overlap).sum())
         };
         (sample.sync, sample.read) = (sample.sync.map(running), sample.read.map(running));
-        sample.unfinished = running(sample.unfinished);
-        self.latest.truncate(CPU_SAMPLES as usize - 1);
+        (sample.unfinished, sample.round) = (running(sample.unfinished), running(sample.round));
+        self.latest.truncate(MEAN_SAMPLES as usize - 1);
         self.latest.push_front(*sample);
         let sum = |of: fn(&Sample) -> Duration| self.latest.iter().map(of).sum::<Duration>();
+        let period = sum(|sample| SAMPLE_INTERVAL + sample.cpu_wait);
+        let device_reads: u128 = self.latest.iter().map(|sample| u128::from(sample.device_reads)).sum();
         Measurements {
             sync: self.syncs.add(now, sample.sync),
             read: self.reads.add(now, sample.read),
             unfinished: sample.unfinished,
-            cpu_wait: sum(|sample| sample.cpu_wait.min(PAUSE)) / CPU_SAMPLES,
-            cpu_used: sum(|sample| sample.cpu_used)
-                .div_f64(sum(|sample| SAMPLE_INTERVAL + sample.cpu_wait).as_secs_f64()),
+            cpu_wait: sum(|sample| sample.cpu_wait.min(PAUSE)) / MEAN_SAMPLES,
+            cpu_used: sum(|sample| sample.cpu_used).div_f64(period.as_secs_f64()),
             pauses: u32::try_from(self.pauses.len()).unwrap_or(u32::MAX),
+            reads_per_second: u32::try_from(device_reads * 1000 / period.as_millis()).unwrap_or(u32::MAX),
+            round: self.rounds.add(now, Some(sample.round)).unwrap_or_default(),
         }
     }
 }
@@ -84,7 +92,7 @@ struct Window {
 impl Window {
     /// Adds a sample, and returns the median.
     fn add(&mut self, now: Instant, sample: Option<Duration>) -> Option<Duration> {
-        while let Some((_, old)) = self.samples.pop_front_if(|(at, _)| now.since(*at) >= DISK_WINDOW) {
+        while let Some((_, old)) = self.samples.pop_front_if(|(at, _)| now.since(*at) >= MEDIAN_WINDOW) {
             self.sorted.remove(self.sorted.partition_point(|time| *time < old));
         }
         if let Some(new) = sample {

@@ -20,6 +20,7 @@
 //! the member that hangs.
 
 mod diagnosis;
+mod evidence;
 mod meter;
 mod monitor;
 mod peers;

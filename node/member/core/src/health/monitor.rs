@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use annulus_types::id::MemberId;
 
-use crate::health::diagnosis::{Diagnosis, Evidence, SLOW_READ};
+use crate::health::diagnosis::Diagnosis;
+use crate::health::evidence::{Evidence, SLOW_READ};
 use crate::health::meter::{Meter, Sample};
 use crate::health::peers::{Path, Paths, Peers, Relay};
 use crate::health::ranking::{Rank, Ranking};
@@ -137,7 +138,7 @@ impl Monitor {
         !is_busy && self.all_vitals(now).any(|(_, vitals)| reads_slowly(vitals))
     }
 
-    /// Returns the fault because of which clients should use another member. A slow disk does not delay the requests that it forwards.
+    /// Returns the fault because of which clients should use another member. A slow disk or lane does not delay the requests that it forwards.
     pub fn obstacle(&self, now: Instant) -> Option<Fault> {
         self.vitals.fault.filter(|fault| match fault.current_cause() {
             // If all disks hang, no other member is better, and reads still work.
@@ -146,7 +147,7 @@ impl Monitor {
                 is_alone || self.peers.recent(now).any(|(_, other)| !other.is_hung())
             }
             Some(Cause::StarvedCpu | Cause::Pauses) => self.peers.recent(now).any(|(_, other)| other.fault.is_none()),
-            Some(Cause::SlowDisk | Cause::SlowReads) | None => false,
+            Some(Cause::SlowDisk | Cause::SlowReads | Cause::SlowRounds) | None => false,
         })
     }
 

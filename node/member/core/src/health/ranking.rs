@@ -6,7 +6,7 @@ use std::time::Duration;
 use annulus_types::id::{GroupId, MemberId};
 
 use crate::bugs::{Bug, planted};
-use crate::health::diagnosis::FACTOR;
+use crate::health::evidence::FACTOR;
 use crate::health::vitals::{Cause, Fault, Vitals};
 use crate::map::Map;
 

@@ -176,6 +176,29 @@ fn idle_disks_are_not_faster() {
 }
 
 #[test]
+fn a_disk_with_many_reads_is_compared_only_with_disks_that_have_as_many() {
+    let disk = |read_ms, device_reads, sync_ms| Sample { device_reads, read: Some(ms(read_ms)), ..syncs(sync_ms) };
+    let rank = |own, others| Store::new().run(10_000, [own, others, others])[0];
+    assert_eq!(rank(disk(90, 25, 180), disk(1, 1, 1)), Rank::Healthy);
+    assert_eq!(rank(disk(90, 25, 1), disk(1, 25, 1)), Rank::Slow);
+    assert_eq!(rank(disk(90, 1, 1), disk(1, 0, 1)), Rank::Slow);
+    assert_eq!(rank(disk(1, 25, 400), disk(1, 1, 1)), Rank::Slow, "fast reads don't explain slow syncs");
+}
+
+#[test]
+fn slow_rounds_are_a_fault_unless_work_or_the_disk_explains_them() {
+    let (slow, idle) = (|sample| Sample { round: ms(100), ..sample }, Sample::default());
+    for busy in [cpu(0, 45), cpu(10, 5), Sample { device_reads: 45, ..reads(1) }, unfinished(100)] {
+        assert_eq!(Store::new().run(10_000, [slow(busy), idle, idle]), HEALTHY, "{busy:?}");
+    }
+    assert_eq!(Store::new().run(10_000, [slow(idle); 3]), HEALTHY);
+    let mut store = Store::new();
+    assert_eq!(store.run(6000, [slow(cpu(0, 5)), idle, idle])[0], Rank::Slow);
+    assert_eq!(store.monitors[0].vitals().fault.unwrap().cause, Cause::SlowRounds);
+    assert_eq!(store.run(10_000, [idle, slow(idle), idle])[1], Rank::Healthy, "it has the load of the first");
+}
+
+#[test]
 fn a_pause_does_not_reset_the_age_of_a_hung_sync() {
     let mut store = Store::new();
     store.run(1000, hung(30_000));

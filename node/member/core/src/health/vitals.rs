@@ -35,6 +35,10 @@ pub struct Measurements {
     pub cpu_used: Duration,
     /// Number of pauses of the whole process in the last minutes.
     pub pauses: u32,
+    /// Rate of the reads that have reached the device.
+    pub reads_per_second: u32,
+    /// Median age of the oldest running round. A request waits about this time for that lane.
+    pub round: Duration,
 }
 
 /// The reason why a member should not lead.
@@ -55,6 +59,8 @@ pub enum Cause {
     SlowReads,
     StarvedCpu,
     Pauses,
+    /// Rounds wait for something other than the disk and the CPU, such as swapped memory.
+    SlowRounds,
 }
 
 impl Vitals {
@@ -83,9 +89,10 @@ encodings! {
     }
     struct Measurements {
         sync: Option<Micros>, read: Option<Micros>, unfinished: Micros, cpu_wait: Micros, cpu_used: Micros, pauses: u32,
+        reads_per_second: u32, round: Micros,
     }
     struct Fault { cause: Cause, took: Micros, probation: Option<Micros> }
-    enum Cause { 1 => HungDisk, 2 => SlowDisk, 3 => SlowReads, 4 => StarvedCpu, 5 => Pauses, }
+    enum Cause { 1 => HungDisk, 2 => SlowDisk, 3 => SlowReads, 4 => StarvedCpu, 5 => Pauses, 6 => SlowRounds, }
 }
 
 /// A duration in microseconds.

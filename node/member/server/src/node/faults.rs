@@ -34,6 +34,7 @@ fn of_member(member: &Member, fault: health::Fault) -> Fault {
         Cause::HungDisk => FaultCause::HungDisk,
         Cause::SlowDisk => FaultCause::SlowDisk,
         Cause::SlowReads => FaultCause::SlowReads,
+        Cause::SlowRounds => FaultCause::SlowRounds,
         Cause::StarvedCpu => FaultCause::StarvedCpu,
         Cause::Pauses => FaultCause::Pauses,
     };
@@ -72,6 +73,7 @@ pub(super) fn describe(name: &str, fault: health::Fault) -> String {
         Cause::HungDisk => ("a hung disk", "a sync or read has not returned for"),
         Cause::SlowDisk => ("a slow disk", "a sync takes"),
         Cause::SlowReads => ("a slow disk", "a read takes"),
+        Cause::SlowRounds => ("blocked threads", "a request waits for"),
         Cause::StarvedCpu => ("too little CPU time", "its threads wait for"),
         Cause::Pauses => ("repeated pauses", "the last one took"),
     };

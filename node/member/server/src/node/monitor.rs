@@ -42,6 +42,8 @@ impl MonitorThread {
             let sample = Sample {
                 sync: syncs.mean,
                 read: reads.longest,
+                device_reads: reads.on_device,
+                round: self.shared.oldest_round(now),
                 unfinished: syncs.unfinished.max(reads.unfinished).unwrap_or_default(),
                 cpu_wait: now.since(due),
                 cpu_used: cpu_time.saturating_sub(cpu_time_before),

@@ -8,6 +8,8 @@ use slab::Slab;
 
 /// Time for each byte that does not count as slowness. A member that receives a snapshot has larger syncs than the others.
 const NANOS_PER_BYTE: u64 = 20;
+/// An operation that takes this time has reached the device. The cache of the kernel needs a few microseconds.
+const DEVICE_TIME: Duration = Duration::from_micros(50);
 
 /// The times of one kind of disk operation.
 #[derive(Debug)]
@@ -21,6 +23,7 @@ struct State {
     /// The times from which the running operations count.
     running: Slab<Instant>,
     count: u32,
+    on_device: u32,
     total: Duration,
     longest: Option<Duration>,
 }
@@ -30,6 +33,8 @@ struct State {
 pub struct DiskTimes {
     pub mean: Option<Duration>,
     pub longest: Option<Duration>,
+    /// Number of operations that have reached the device.
+    pub on_device: u32,
     /// Age of the oldest running operation.
     pub unfinished: Option<Duration>,
 }
@@ -47,8 +52,10 @@ impl DiskTimer {
         let result = self.watch(bytes, operation);
         let took = started.elapsed();
         self.histogram.observe(took.as_secs_f64());
+        let is_on_device = took >= DEVICE_TIME;
         let (took, mut state) = (took.saturating_sub(transfer_time(bytes)), self.state());
         state.count = state.count.saturating_add(1);
+        state.on_device = state.on_device.saturating_add(u32::from(is_on_device));
         state.total += took;
         state.longest = state.longest.max(Some(took));
         result
@@ -68,6 +75,7 @@ impl DiskTimer {
         DiskTimes {
             mean: std::mem::take(&mut state.total).checked_div(std::mem::take(&mut state.count)),
             longest: state.longest.take(),
+            on_device: std::mem::take(&mut state.on_device),
             unfinished: state.running.iter().map(|(_, since)| since.elapsed()).max(),
         }
     }
@@ -88,8 +96,10 @@ mod tests {
     #[test]
     fn an_operation_counts_while_it_runs_and_once_afterwards_without_its_transfer_time() {
         let (timer, zero) = (DiskTimer::default(), Some(Duration::ZERO));
-        let none = DiskTimes { mean: None, longest: None, unfinished: None };
+        let none = DiskTimes { mean: None, longest: None, on_device: 0, unfinished: None };
         assert_eq!(timer.measure(1 << 31, || timer.take()), DiskTimes { unfinished: zero, ..none });
-        assert_eq!([timer.take(), timer.take()], [DiskTimes { mean: zero, longest: zero, ..none }, none]);
+        let finished = timer.take();
+        assert_eq!((finished.mean, finished.longest, finished.unfinished), (zero, zero, None));
+        assert_eq!(timer.take(), none);
     }
 }
