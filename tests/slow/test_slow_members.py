@@ -269,3 +269,5 @@ class SlowMembers(unittest.TestCase):
         with faults.slow_reads(self.faulty, faults.HUNG_MS):
             self.assert_served(after(7, run_load(self.members, get_cold_key, 11)))
             self.assertFalse(self.faulty.is_ready())
+            self.assert_reported("hung_disk", self.faulty)
+        until("the member has a probation", lambda: b"probation_ms" in self.faulty.send("GET /v1/ring"), 10)

@@ -138,6 +138,13 @@ impl Monitor {
         !is_busy && self.all_vitals(now).any(|(_, vitals)| reads_slowly(vitals))
     }
 
+    /// Returns the members with which the runtime should exchange vitals on separate connections. If links seem to be up and deliver
+    /// nothing, their thread may be waiting for the disk.
+    pub fn unheard(&self, now: Instant, map: &Map) -> Vec<MemberId> {
+        let may_be_blocked = map.level >= HEALTH_LEVEL && self.vitals.measurements.unfinished >= SEND_INTERVAL;
+        self.peers.silent(now).filter(|_| may_be_blocked).collect()
+    }
+
     /// Returns the fault because of which clients should use another member. A slow disk or lane does not delay the requests that it forwards.
     pub fn obstacle(&self, now: Instant) -> Option<Fault> {
         self.vitals.fault.filter(|fault| match fault.current_cause() {

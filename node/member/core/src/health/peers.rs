@@ -24,6 +24,8 @@ use crate::time::Instant;
 
 /// Age up to which vitals count.
 const LIFETIME: Duration = Duration::from_secs(2);
+/// A connected member is silent if its vitals are this old.
+const SILENT_AFTER: Duration = Duration::from_millis(750);
 /// Time for a link to reconnect before a relay is tried.
 const RELAY_AFTER: Duration = Duration::from_millis(300);
 /// Time after which a relayed link is reported. The links of a member that starts don't all connect at once.
@@ -133,6 +135,11 @@ impl Peers {
     pub(super) fn receivers(&self) -> impl Iterator<Item = (MemberId, Path)> {
         let paths = |peer: &Peer| std::iter::once(Path::Direct).chain(peer.relay.map(Path::Through));
         self.0.iter().flat_map(move |(id, peer)| paths(peer).map(|path| (*id, path)))
+    }
+
+    pub(super) fn silent(&self, now: Instant) -> impl Iterator<Item = MemberId> {
+        let is_silent = move |peer: &Peer| peer.is_connected && peer.heard_until + SILENT_AFTER <= now + LIFETIME;
+        self.0.iter().filter(move |(_, peer)| is_silent(peer)).map(|(id, _)| *id)
     }
 
     pub(super) fn disconnected(&self) -> Vec<MemberId> {

@@ -34,6 +34,7 @@ use crate::config::{Config, OnDamage};
 use crate::http::{self, Limits, Port, Resources};
 use crate::map_file;
 use crate::metrics::Metrics;
+use crate::peers::vitals::VitalsExchange;
 use crate::peers::{self, Addresses, Peers};
 use crate::runtime::{
     self, Clock, Found, IoLanes, LaneFailure, LaneHandle, LaneSetup, Links, ReplyQueue, Shared, Waiters,
@@ -329,7 +330,13 @@ fn log_start(identity: &Identity, config: &Config) {
 fn start_links(port: std::net::TcpListener, peers: Peers, membership: &Membership) -> Result<(), Error> {
     tokio::task::spawn_local(peers::accept::serve(listener(port)?, peers.clone()));
     tokio::task::spawn_local(dial_members(membership.clone(), peers.clone()));
-    let Peers { shared, links, replies, clock, .. } = peers;
+    let Peers { shared, links, replies, clock, addresses, security, .. } = peers;
+    let exchange = VitalsExchange { shared: Arc::clone(&shared), addresses, security, clock };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
+    thread::Builder::new()
+        .name("vitals".to_owned())
+        .spawn(move || runtime.block_on(exchange.run()))
+        .map_err(Error::Thread)?;
     MonitorThread { shared, links, replies, clock }.start().map_err(Error::Thread)
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use annulus_access::MemberTlsStep;
 use annulus_core::codec::{self};
 use annulus_core::flow::payload::LARGE_BYTES;
-use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES, read_header, read_payload};
+use annulus_core::frame::{self, FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES, read_header, read_payload};
+use annulus_core::id::MemberId;
 use annulus_core::map::Map;
 use annulus_http::Stream;
 use annulus_tls::{Peer, Role};
@@ -30,11 +31,11 @@ const CONNECTIONS: usize = 2048;
 const READ_TIMEOUT: Duration = KEEPALIVE_INTERVAL.saturating_mul(4);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of the first frame, which has the hello and a map.
-const MAX_HELLO_BYTES: usize = 4 * 1024 * 1024;
+pub(super) const MAX_HELLO_BYTES: usize = 4 * 1024 * 1024;
 
 /// The reason why an incoming link ended.
 #[derive(Debug, thiserror::Error)]
-enum LinkError {
+pub(super) enum LinkError {
     #[error("the connection broke: {}", describe(.0))]
     Io(#[from] std::io::Error),
     #[error("received an invalid frame: {0}")]
@@ -52,11 +53,11 @@ enum LinkError {
     #[error("the peer belongs to another cluster: {theirs}; this member belongs to {ours}")]
     OtherCluster { ours: annulus_core::id::ClusterId, theirs: annulus_core::id::ClusterId },
     #[error("the peer has the id of this member, {here}: two processes run with copies of one volume")]
-    SameId { here: annulus_core::id::MemberId },
+    SameId { here: MemberId },
     #[error("the peer {from} is not a member of this cluster")]
-    NotAMember { from: annulus_core::id::MemberId },
+    NotAMember { from: MemberId },
     #[error("the peer expects member {expected}; this is member {here}")]
-    OtherMember { expected: annulus_core::id::MemberId, here: annulus_core::id::MemberId },
+    OtherMember { expected: MemberId, here: MemberId },
     #[error(transparent)]
     OlderRelease(#[from] OlderRelease),
 }
@@ -130,6 +131,9 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
         send_newer_map(&mut stream, peers, &hello).await;
     }
     checked?;
+    if let [Item::Vitals(_)] = items[..] {
+        return exchange_vitals(&mut stream, peers, hello.from, items).await;
+    }
     if transport != Transport::Plain {
         peers.security.note_tls_peer();
     }
@@ -166,6 +170,21 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
     peers.links.closed_by(hello.from);
     peers.lost(hello.from);
     Err(error)
+}
+
+/// Responds to a member whose links are blocked. See [`super::vitals`].
+async fn exchange_vitals(
+    stream: &mut Stream,
+    peers: &Peers,
+    from: MemberId,
+    items: Vec<Item>,
+) -> Result<(), LinkError> {
+    // If the member has a working link, the sender may be its clone.
+    if !peers.links.is_up(from) {
+        peers.deliver(from, items);
+    }
+    let own = frame::of_item(&Item::Vitals(Box::new(peers.shared.health.monitor().vitals().clone())));
+    Ok(timeout(HELLO_TIMEOUT, send(stream, &own)).await.map_err(std::io::Error::from)??)
 }
 
 fn check_transport(transport: &Transport, peers: &Peers) -> Result<(), LinkError> {
@@ -227,7 +246,11 @@ fn check(hello: &Hello, peers: &Peers, items: &[Item]) -> Result<(), LinkError> 
     }
 }
 
-async fn read_frame(stream: &mut Stream, buffer: &mut BytesMut, max_bytes: usize) -> Result<Vec<Item>, LinkError> {
+pub(super) async fn read_frame(
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+    max_bytes: usize,
+) -> Result<Vec<Item>, LinkError> {
     fill(stream, buffer, HEADER_BYTES).await?;
     let header = buffer.split_to(HEADER_BYTES);
     let (length, checksum) = read_header(header[..].try_into().expect("as many bytes as a header has"))?;

@@ -81,6 +81,11 @@ impl Addresses {
         self.contacts().entry(member).or_default().link = address.map(str::to_owned);
     }
 
+    /// Returns the address of the current link to a member.
+    pub fn link(&self, member: MemberId) -> Option<String> {
+        self.contacts().get(&member)?.link.clone()
+    }
+
     /// Returns a member's advertised addresses if it is connected at another address than in the map.
     pub fn moved(&self, member: MemberId, in_map: &str) -> Option<Advertised> {
         let contacts = self.contacts();

@@ -23,6 +23,7 @@ pub mod accept;
 mod addresses;
 mod claims;
 pub mod dial;
+pub mod vitals;
 
 use std::sync::Arc;
 use std::time::Duration;
