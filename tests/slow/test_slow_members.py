@@ -148,6 +148,18 @@ class SlowMembers(unittest.TestCase):
         self.assertEqual(self.faulty.status()["leaders"], 0)
         until("the member leads again", lambda: self.faulty.status()["leaders"])
 
+    def test_a_member_with_a_hung_disk_lists_no_old_leaders(self) -> None:
+        def leaders(member: Member) -> list[str | None]:
+            return [it.get("leader") for it in member.json("GET /v1/ring")["assignments"]]
+
+        self.start()
+        with faults.slow_syncs(self.faulty, faults.HUNG_MS):
+            run_load(self.members, put, 6)
+            until("it has the new leaders", lambda: all(known := leaders(self.faulty)) and known == leaders(self.third), 10)
+            os.kill(self.second.pid, signal.SIGKILL)
+            run_load([self.third], put, 6)
+            until("it has noticed their loss", lambda: leaders(self.faulty) == leaders(self.third), 10)
+
     def test_a_member_with_a_slow_disk_leads_nothing_but_counts_for_a_majority(self) -> None:
         self.start()
         with self.served_during(faults.slow_syncs(self.faulty, 400), within_s=15):

@@ -94,6 +94,16 @@ impl View for NodeParts {
 }
 
 impl NodeRouter {
+    /// Whether the local replica has the current leader. With a hung disk, it misses elections, unless it still leads.
+    fn replica_knows_leader(&self, group: GroupId) -> bool {
+        let NodeParts { shared, clock, .. } = &self.parts;
+        let leads = || {
+            shared.leader(group) == Some(shared.member) && shared.gauges[shared.lane_of(group)].is_ticking(clock.now())
+        };
+        self.parts.is_reachable(shared.member, group)
+            && (shared.health.ranking().of(shared.member) != Rank::Hung || leads())
+    }
+
     /// Records an attempt at another member, for the list of slow requests.
     fn note_wait(&self, member: MemberId, since: Instant) {
         if member != self.parts.shared.member {
@@ -218,8 +228,7 @@ impl Router for NodeRouter {
     fn leadership(&self, map: &Map, group: GroupId) -> Leadership {
         let NodeParts { shared, links, clock, .. } = &self.parts;
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
-        if voters.contains(&shared.member) && self.parts.is_reachable(shared.member, group) {
-            // The local replica knows whether it has a leader.
+        if voters.contains(&shared.member) && self.replica_knows_leader(group) {
             return shared.leader(group).map_or(Leadership::Leaderless, Leadership::Led);
         }
         let reported = shared.reported_leaders().leadership(clock.now(), group, voters, |member| links.is_up(member));

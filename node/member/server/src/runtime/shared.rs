@@ -96,6 +96,11 @@ pub struct LaneGauges {
 }
 
 impl LaneGauges {
+    /// Whether the lane has had a tick recently.
+    pub fn is_ticking(&self, now: Instant) -> bool {
+        now.0 < self.valid_until_us.load(Ordering::Relaxed)
+    }
+
     /// Returns the keyspaces of the partitions that the lane leads.
     pub(crate) fn keyspaces(&self) -> MutexGuard<'_, Vec<keyspace::Status>> {
         self.keyspaces.lock().unwrap_or_else(PoisonError::into_inner)
@@ -209,7 +214,7 @@ impl Shared {
         let mut voters = Voters::default();
         for lane in &self.gauges {
             voters.all += lane.replicas.load(Ordering::Relaxed);
-            if now.0 < lane.valid_until_us.load(Ordering::Relaxed) {
+            if lane.is_ticking(now) {
                 voters.settled += lane.settled.load(Ordering::Relaxed);
                 voters.in_contact += lane.in_contact.load(Ordering::Relaxed);
             }
