@@ -28,9 +28,9 @@ use super::replies::ReplyQueue;
 use super::rounds::Rounds;
 use super::shared::Shared;
 use super::shared_lane::SharedLane;
-use super::space;
 use super::timer::Timer;
 use super::wal::WalThread;
+use super::{probe, space};
 use crate::budgets::LaneBudgets;
 
 /// The settings, storage and channels that a lane starts with.
@@ -148,7 +148,9 @@ fn watch_volume(lane: u32, space: &LaneSpace, shared: &Arc<Shared>, clock: Clock
         let reads = Arc::clone(&shared.health.reads);
         space.volume().measure_reads(Box::new(move |bytes, read| reads.measure(bytes, read)));
         let (volume, shared) = (space.volume().downgrade(), Arc::clone(shared));
-        start("space".to_owned(), move || space::watch(&volume, &shared.health, clock));
+        start("probe".to_owned(), move || probe::run(&volume, &shared.health, clock));
+        let volume = space.volume().downgrade();
+        start("space".to_owned(), move || space::watch(&volume));
     }
 }
 

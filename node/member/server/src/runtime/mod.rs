@@ -33,6 +33,7 @@ mod links;
 mod messages;
 mod outbox;
 mod pending;
+mod probe;
 mod replies;
 mod rounds;
 mod shared;
