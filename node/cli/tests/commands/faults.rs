@@ -67,7 +67,7 @@ async fn status_through_a_hung_disk_shows_the_ring_of_another_member() {
     fakes[1].set_ring(ring(CLUSTER, 7, &Vec::from_iter(fakes.iter().map(|fake| fake.address.as_str())), 1));
     let (exit, stdout, stderr) = run(&fakes[0].address, &["status"]).await;
     assert!(
-        exit == 0 && stdout.contains("epoch 7") && stdout.contains("stop no other one"),
+        exit == 0 && stdout.contains("epoch 7") && stdout.contains("Keep all other members running"),
         "{exit}: {stdout}{stderr}"
     );
 }

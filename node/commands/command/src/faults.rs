@@ -14,7 +14,7 @@ pub fn lines(faults: &[Fault]) -> Vec<String> {
     let warning = faults
         .iter()
         .any(Fault::is_hung_disk)
-        .then(|| "A hung disk counts as a failed member, so stop no other one.".to_owned());
+        .then(|| "A member with a hung disk counts as failed. Keep all other members running.".to_owned());
     faults.iter().map(line).chain(warning).chain(link).collect()
 }
 

@@ -265,7 +265,8 @@ fn lost_writes(report: &Report) -> Option<String> {
              that folder to end this report, or only {folder}/lost-writes."
         ),
         None if lost.yields => format!("{name} has them, and sets its volume aside as soon as all other members run."),
-        None => "The log that a majority has wins within seconds. If members are down, start them.".to_owned(),
+        None => "Within seconds, the store continues with the data of the majority. If members are down, start them."
+            .to_owned(),
     };
     let reason = escape_line(lost.reason.as_bytes());
     Some(format!("Acknowledged writes were lost: {reason}. {remedy} See docs/damage.md#lost-writes"))
