@@ -272,7 +272,7 @@ class SlowMembers(unittest.TestCase):
         with self.leaders_stay_during(faults.limited_reads):
             numbers, deadline = itertools.count(), time.monotonic() + 12
             while time.monotonic() < deadline:
-                page = [{"request_range": {"key": cold_key(next(numbers) * 7), "keys_only": True}} for _ in range(50)]
+                page = [{"request_range": {"key": cold_key(next(numbers) * 7)}} for _ in range(50)]
                 self.third.send("POST /v3/kv/txn", {"success": page}, timeout_s=10)
             self.assertGreater(metric([self.faulty], "disk_read_seconds_sum"), 6, "the leader has waited for its disk")
 
