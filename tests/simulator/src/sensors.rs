@@ -56,7 +56,7 @@ impl Sensors {
             sync: self.syncs.longest.take(),
             device_reads: u32::from(self.reads.longest.is_some()),
             read: self.reads.longest.take(),
-            round: self.rounds.unfinished(now).unwrap_or_default(),
+            round: self.rounds.unfinished(now).filter(|_| read.is_none()).unwrap_or_default(),
             unfinished: sync.max(read).unwrap_or_default(),
             cpu_wait: self.sampled_at.replace(now).map_or(Duration::ZERO, |before| now.since(before + interval)),
             cpu_used: Duration::ZERO,

@@ -17,8 +17,6 @@ pub(super) const FACTOR: u32 = 4;
 pub(super) const SLOW_READ: Duration = Duration::from_millis(40);
 /// Rate from which reads can overload a healthy disk. Small cloud volumes allow 100 operations per second.
 const BUSY_READS_PER_SECOND: u32 = 80;
-/// Delay of a timer up to which a member has enough CPU time.
-const NORMAL_CPU_WAIT: Duration = Duration::from_millis(2);
 /// Number of pauses that a member must have more than the others. Their vitals can lack one pause of the whole machine.
 const EXTRA_PAUSES: u32 = 2;
 
@@ -35,9 +33,7 @@ impl Evidence<'_> {
     pub(super) fn own_times(&self, cause: Cause) -> (Duration, Duration) {
         match cause {
             Cause::StarvedCpu => (self.own.cpu_wait, self.sample.cpu_wait),
-            Cause::SlowRounds => {
-                (if self.has_blocked_rounds() { self.own.round } else { Duration::ZERO }, self.sample.round)
-            }
+            Cause::SlowRounds => (self.own.round, self.sample.round),
             Cause::SlowReads => (self.own.read.unwrap_or_default(), self.sample.read.unwrap_or_default()),
             _ => (self.own.sync.unwrap_or_default(), self.sample.sync.unwrap_or_default()),
         }
@@ -52,11 +48,9 @@ impl Evidence<'_> {
             Some(match cause {
                 _ if planted(Bug::SlowWithoutComparison) => true,
                 Cause::StarvedCpu => other.cpu_wait <= limit && computes_as_much,
-                Cause::SlowRounds => {
-                    other.round <= limit
-                        && !has_same_cause
-                        && (computes_as_much || self.own.cpu_wait <= NORMAL_CPU_WAIT)
-                }
+                // A round can wait for a thread that waits for the disk.
+                Cause::SlowRounds if self.own.disk_time() > self.own.round / 2 => false,
+                Cause::SlowRounds => other.round <= limit && !has_same_cause,
                 _ if self.may_be_caused_by_many_reads(cause) && !reads_as_much => false,
                 // The unfinished work can be a sync, which takes longer than a read.
                 Cause::SlowReads => other.read?.max(other.unfinished / FACTOR) <= limit && !has_same_cause,
@@ -69,12 +63,6 @@ impl Evidence<'_> {
     fn may_be_caused_by_many_reads(&self, cause: Cause) -> bool {
         let (took, _) = self.own_times(cause);
         self.own.reads_per_second >= BUSY_READS_PER_SECOND && self.own.read >= Some(took / FACTOR)
-    }
-
-    /// Whether neither work nor a slow disk explains the time of the rounds.
-    fn has_blocked_rounds(&self) -> bool {
-        let work_per_second = self.own.cpu_used + self.own.read.unwrap_or_default() * self.own.reads_per_second;
-        work_per_second <= Duration::from_secs(1) / FACTOR && self.own.disk_time() <= self.own.round / 2
     }
 
     pub(super) fn hangs_alone(&self) -> bool {

@@ -25,7 +25,7 @@ pub struct Sample {
     pub read: Option<Duration>,
     /// Number of finished reads that no cache of this machine has served.
     pub device_reads: u32,
-    /// Age of the oldest running round.
+    /// Age of the oldest round that waits for something other than a read or a CPU.
     pub round: Duration,
     /// Age of the oldest unfinished sync or read.
     pub unfinished: Duration,

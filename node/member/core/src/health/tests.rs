@@ -186,14 +186,12 @@ fn a_disk_with_many_reads_is_compared_only_with_disks_that_have_as_many() {
 }
 
 #[test]
-fn slow_rounds_are_a_fault_unless_work_or_the_disk_explains_them() {
+fn blocked_rounds_are_a_fault_unless_the_disk_explains_them() {
     let (slow, idle) = (|sample| Sample { round: ms(100), ..sample }, Sample::default());
-    for busy in [cpu(0, 45), cpu(10, 5), Sample { device_reads: 45, ..reads(1) }, unfinished(100)] {
-        assert_eq!(Store::new().run(10_000, [slow(busy), idle, idle]), HEALTHY, "{busy:?}");
-    }
+    assert_eq!(Store::new().run(10_000, [slow(syncs(100)), syncs(100), syncs(100)]), HEALTHY);
     assert_eq!(Store::new().run(10_000, [slow(idle); 3]), HEALTHY);
     let mut store = Store::new();
-    assert_eq!(store.run(6000, [slow(cpu(0, 5)), idle, idle])[0], Rank::Slow);
+    assert_eq!(store.run(6000, [slow(cpu(0, 45)), idle, idle])[0], Rank::Slow);
     assert_eq!(store.monitors[0].vitals().fault.unwrap().cause, Cause::SlowRounds);
     assert_eq!(store.run(10_000, [idle, slow(idle), idle])[1], Rank::Healthy, "it has the load of the first");
 }

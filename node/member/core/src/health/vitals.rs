@@ -37,7 +37,7 @@ pub struct Measurements {
     pub pauses: u32,
     /// Rate of the reads that have reached the device.
     pub reads_per_second: u32,
-    /// Median age of the oldest running round. A request waits about this time for that lane.
+    /// Median age of the oldest blocked round. A request waits about this time for that lane.
     pub round: Duration,
 }
 

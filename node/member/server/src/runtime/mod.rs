@@ -36,6 +36,7 @@ mod pending;
 mod probe;
 mod replies;
 mod rounds;
+mod running_round;
 mod shared;
 mod shared_lane;
 mod space;

@@ -73,7 +73,7 @@ impl Rounds {
         let inputs = if takes_inputs { inbox.take() } else { Vec::new() };
         // Read the clock after taking the inputs: no read may be checked against a time before its arrival.
         let now = self.timer.now();
-        self.shared.gauges().round_began_us.store(now.0, Ordering::Relaxed);
+        self.shared.gauges().round.begin(now);
         for event in events {
             self.event(now, event)?;
         }
@@ -107,7 +107,7 @@ impl Rounds {
         if self.flow.needs_round(&self.lane) {
             inbox.wake();
         }
-        self.shared.gauges().round_began_us.store(0, Ordering::Relaxed);
+        self.shared.gauges().round.end();
         Ok(())
     }
 

@@ -16,6 +16,7 @@ use annulus_core::time::Instant;
 use tokio::sync::watch;
 
 use super::health::LaneHealth;
+use super::running_round::RunningRound;
 use super::store_health::StoreHealth;
 use crate::router::ReportedLeaders;
 
@@ -60,8 +61,7 @@ pub struct LaneGauges {
     pub in_contact: AtomicUsize,
     /// The time up to which these two numbers are valid without another tick.
     pub valid_until_us: AtomicU64,
-    /// Start of the running round, or 0.
-    pub round_began_us: AtomicU64,
+    pub round: RunningRound,
     /// Locks that are held, of groups led here.
     pub locks: AtomicU64,
     /// Requests that wait for locks of groups led here.
@@ -201,12 +201,6 @@ impl Shared {
     pub fn note_leader(&self, change: LeaderChange) {
         self.leaders.set(change.group, change.leader);
         self.health.elections.inc_by(u64::from(change.leader == Some(self.member)));
-    }
-
-    /// Returns the age of the oldest running round.
-    pub fn oldest_round(&self, now: Instant) -> Duration {
-        let starts = self.gauges.iter().map(|lane| lane.round_began_us.load(Ordering::Relaxed));
-        starts.filter(|start| *start > 0).min().map_or(Duration::ZERO, |start| now.since(Instant(start)))
     }
 
     /// Counts the voting replicas. Those of a lane whose round does not end have no leader.
