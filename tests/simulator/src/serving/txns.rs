@@ -54,7 +54,7 @@ impl Member {
         env.counters.add(Fault::SnapshotHeld, u64::from(holds));
         match keys.filter(|_| !holds) {
             Some(keys) => {
-                let driver = Driver::new(Snapshot::new(keys, |key| map.partition_of(key)), deadline, Duration::ZERO);
+                let driver = Driver::new(Snapshot::new(keys, |key| map.partition_of(key)), deadline);
                 self.begin(Kind::Snapshot { driver, client, transaction }, deadline, env);
             }
             None => self.coordinate(transaction, client, deadline, env.rng.chance(plan.prechecks), env),
@@ -77,7 +77,7 @@ impl Member {
             env.meter.run(|| Coordinator::new(transaction, |key| map.partition_of(key), number, priority));
         let checks_first = forces_precheck || process.runner.contention.is_high();
         let coordinator = if checks_first { coordinator.look_first() } else { coordinator };
-        let driver = Driver::new(coordinator, deadline, process.calls.monitor.ranking().write_time);
+        let driver = Driver::new(coordinator, deadline);
         self.begin(Kind::Coordinator { driver, client, has_conditions }, deadline, env);
     }
 
@@ -88,7 +88,7 @@ impl Member {
                 let write_time = self.calls().monitor.ranking().write_time;
                 let (id, deadline) =
                     (pointer.id.clone(), self.clock_at(env.events.now()) + Recoveries::timeout(write_time));
-                let driver = Driver::new(Recovery::new(pointer, found_in), deadline, write_time);
+                let driver = Driver::new(Recovery::new(pointer, found_in), deadline);
                 self.begin(Kind::Recovery { driver, found_in, id }, deadline, env);
             }
         }
@@ -142,10 +142,11 @@ impl Member {
 
     fn step(&mut self, number: u64, input: Input, env: &mut Environment) {
         let now = self.clock_at(env.events.now());
+        let write_time = self.calls().monitor.ranking().write_time;
         let TxnRunner { agents, closes, .. } = self.runner();
         let agent = agents.get_mut(&number).expect("the agent exists");
         assert!(now < agent.deadline + LONGEST_END, "a transaction is stuck: {agent:?}");
-        let Progress { output, wake_at, is_over } = env.meter.run(|| agent.kind.step(now, input, closes));
+        let Progress { output, wake_at, is_over } = env.meter.run(|| agent.kind.step(now, input, write_time, closes));
         let Output { requests, timeout, answer } = output;
         agent.turns += u32::from(!requests.is_empty());
         agent.groups.extend(requests.iter().map(|request| request.group));

@@ -1,6 +1,7 @@
 //! The state of the transactions that a process runs. An agent is one running state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use annulus_core::id::{GroupId, PartitionId};
 use annulus_core::partition::txn::{Decision, Id};
@@ -73,11 +74,23 @@ pub(crate) struct Progress {
 }
 
 impl Kind {
-    pub(crate) fn step(&mut self, now: Instant, input: Input, closes: &mut DeferredCloses) -> Progress {
+    pub(crate) fn step(
+        &mut self,
+        now: Instant,
+        input: Input,
+        write_time: Duration,
+        closes: &mut DeferredCloses,
+    ) -> Progress {
         match self {
-            Self::Coordinator { driver, .. } => progress(driver.step(now, input, closes), driver, AgentResult::Answer),
-            Self::Snapshot { driver, .. } => progress(driver.step(now, input, closes), driver, AgentResult::Seen),
-            Self::Recovery { driver, .. } => progress(driver.step(now, input, closes), driver, AgentResult::Decision),
+            Self::Coordinator { driver, .. } => {
+                progress(driver.step(now, input, write_time, closes), driver, AgentResult::Answer)
+            }
+            Self::Snapshot { driver, .. } => {
+                progress(driver.step(now, input, write_time, closes), driver, AgentResult::Seen)
+            }
+            Self::Recovery { driver, .. } => {
+                progress(driver.step(now, input, write_time, closes), driver, AgentResult::Decision)
+            }
         }
     }
 }

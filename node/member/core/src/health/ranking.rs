@@ -11,9 +11,9 @@ use crate::health::vitals::{Cause, Fault, Vitals};
 use crate::map::Map;
 
 /// Longest expected time to store a vote or an entry.
-const MAX_STORE_TIME: Duration = Duration::from_secs(10);
+const MAX_WRITE_TIME: Duration = Duration::from_secs(10);
 /// That time is rounded down to a multiple of this, so that the ranking rarely changes.
-const STORE_TIME_STEP: Duration = Duration::from_millis(250);
+const WRITE_TIME_STEP: Duration = Duration::from_millis(250);
 
 /// The fitness of a member to lead, from the best to the worst. A leader hands over to a follower with a better rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -70,7 +70,7 @@ impl Ranking {
             ranking.stalled.extend(is_stalled(&vitals, voters.len()).then_some(group));
             vitals.sort_by_key(|it| it.measurements.disk_time());
             if let Some(slowest_of_majority) = vitals.get(voters.len() / 2) {
-                ranking.write_time = ranking.write_time.max(store_time(slowest_of_majority.measurements.disk_time()));
+                ranking.write_time = ranking.write_time.max(write_time(slowest_of_majority.measurements.disk_time()));
             }
         }
         ranking
@@ -93,7 +93,7 @@ impl Ranking {
     /// Returns the time that the slowest of these voters of a group may need.
     pub fn vote_time(&self, group: GroupId, voters: impl Iterator<Item = MemberId>) -> Duration {
         if self.stalled.contains(&group) {
-            return MAX_STORE_TIME;
+            return MAX_WRITE_TIME;
         }
         voters.filter_map(|id| self.vote_times.get(&id).copied()).max().unwrap_or_default()
     }
@@ -118,17 +118,17 @@ fn is_stalled(running: &[&Vitals], voters: usize) -> bool {
 
 fn vote_time(vitals: &Vitals) -> Duration {
     // Only a stalled group waits for a sync that hangs.
-    store_time(if vitals.is_hung() {
+    write_time(if vitals.is_hung() {
         vitals.measurements.sync.unwrap_or_default()
     } else {
         vitals.measurements.disk_time()
     })
 }
 
-/// A record waits for the running sync and for its own. The third is a margin.
-fn store_time(sync: Duration) -> Duration {
-    let steps = u32::try_from(3 * sync.as_millis() / STORE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
-    (STORE_TIME_STEP * steps).min(MAX_STORE_TIME)
+/// A record waits for the running sync and for its own. A third sync is the margin.
+fn write_time(sync: Duration) -> Duration {
+    let steps = u32::try_from(3 * sync.as_millis() / WRITE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
+    (WRITE_TIME_STEP * steps).min(MAX_WRITE_TIME)
 }
 
 fn voters_by_group(map: &Map) -> impl Iterator<Item = (GroupId, &[MemberId])> {

@@ -88,8 +88,6 @@ pub struct Driver<M> {
     deadline: Option<Instant>,
     /// End of the machine's own delay.
     delayed_until: Option<Instant>,
-    /// Additional time for the requests after the answer. If they time out, the attempt is not closed.
-    write_time: Duration,
     open_requests: usize,
     has_answered: bool,
     stage: Stage,
@@ -106,10 +104,10 @@ enum Stage {
 }
 
 impl<M: Timed> Driver<M> {
-    /// Creates a driver. Its first input must be [`Input::Begin`]. `write_time` is the time that a write may need because of slow disks.
-    pub fn new(machine: M, deadline: Instant, write_time: Duration) -> Self {
+    /// Creates a driver. Its first input must be [`Input::Begin`].
+    pub fn new(machine: M, deadline: Instant) -> Self {
         let (deadline, stage) = (Some(deadline), Stage::Running);
-        Self { machine, deadline, delayed_until: None, write_time, open_requests: 0, has_answered: false, stage }
+        Self { machine, deadline, delayed_until: None, open_requests: 0, has_answered: false, stage }
     }
 
     /// Returns the machine, for its statistics.
@@ -118,7 +116,15 @@ impl<M: Timed> Driver<M> {
     }
 
     /// Handles an input. The machine's `Close` steps go to `closes`, and its other finish steps take deferred ones with them.
-    pub fn step(&mut self, now: Instant, input: Input, closes: &mut DeferredCloses) -> Output<M::Answer> {
+    ///
+    /// The requests after the answer get `write_time` in addition to their timeout. If they time out, the attempt is not closed.
+    pub fn step(
+        &mut self,
+        now: Instant,
+        input: Input,
+        write_time: Duration,
+        closes: &mut DeferredCloses,
+    ) -> Output<M::Answer> {
         let mut output = Output { requests: Vec::new(), timeout: FINISH_TIMEOUT, answer: None };
         self.open_requests -= usize::from(matches!(input, Input::Reply(..)));
         if !matches!(input, Input::Begin) && self.deadline.take_if(|deadline| *deadline <= now).is_some() {
@@ -146,7 +152,7 @@ impl<M: Timed> Driver<M> {
         if let Some(deadline) = self.deadline {
             output.timeout = deadline.since(now).max(MIN_TIMEOUT);
         } else if self.has_answered {
-            output.timeout += self.write_time;
+            output.timeout += write_time;
         }
         output
     }
@@ -238,14 +244,13 @@ mod tests {
 
     impl<M: Timed> Run<M> {
         fn begin(machine: M) -> (Self, Output<M::Answer>) {
-            let mut run =
-                Self { driver: Driver::new(machine, DEADLINE, WRITE_TIME), closes: DeferredCloses::default() };
+            let mut run = Self { driver: Driver::new(machine, DEADLINE), closes: DeferredCloses::default() };
             let output = run.step(START, Input::Begin);
             (run, output)
         }
 
         fn step(&mut self, now: Instant, input: Input) -> Output<M::Answer> {
-            self.driver.step(now, input, &mut self.closes)
+            self.driver.step(now, input, WRITE_TIME, &mut self.closes)
         }
 
         fn reply(&mut self, now: Instant, request: &GroupRequest, outcome: Outcome) -> Output<M::Answer> {

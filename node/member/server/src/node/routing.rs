@@ -256,7 +256,7 @@ impl Router for NodeRouter {
     }
 
     fn write_time(&self) -> Duration {
-        self.parts.shared.health.ranking().write_time
+        self.parts.shared.health.write_time()
     }
 
     fn sheds_clients(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
 
 use annulus_core::health::{Monitor, Rank, Ranking};
 use annulus_core::id::{GroupId, MemberId};
@@ -51,7 +52,12 @@ impl StoreHealth {
     /// Publishes the ranks of all members.
     pub fn set_ranking(&self, ranking: &Arc<Ranking>) {
         *self.ranking.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(ranking);
-        self.has_faults.store(!ranking.ranks.is_empty(), Ordering::Relaxed);
+        self.has_faults.store(**ranking != Ranking::default(), Ordering::Relaxed);
+    }
+
+    /// Returns [`Ranking::write_time`].
+    pub fn write_time(&self) -> Duration {
+        if self.has_faults.load(Ordering::Relaxed) { self.ranking().write_time } else { Duration::ZERO }
     }
 
     /// Returns the rank of one replica.

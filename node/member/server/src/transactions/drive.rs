@@ -18,6 +18,14 @@ use tokio::time::{Sleep, sleep};
 use crate::router::Router;
 use crate::runtime::Clock;
 
+/// The time at which a driver sends the requests that follow its answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Finish {
+    /// They may wait for slow disks.
+    InBackground,
+    BeforeResponse,
+}
+
 /// Runs the drivers of one I/O thread.
 pub(super) struct Runner<R> {
     pub(super) router: Rc<R>,
@@ -32,7 +40,12 @@ impl<R: Router> Runner<R> {
     }
 
     /// Runs a driver until it is over. Calls `on_answer` once, as soon as the answer is known.
-    pub(super) async fn drive<M: Timed>(&self, driver: &mut Driver<M>, on_answer: impl FnOnce(&M, M::Answer, Instant)) {
+    pub(super) async fn drive<M: Timed>(
+        &self,
+        driver: &mut Driver<M>,
+        finish: Finish,
+        on_answer: impl FnOnce(&M, M::Answer, Instant),
+    ) {
         let mut on_answer = Some(on_answer);
         let (first, second) = (pin!(None), pin!(None));
         let mut requests = Requests { inline: [first, second], more: None };
@@ -42,7 +55,9 @@ impl<R: Router> Runner<R> {
             // The block keeps its variables out of the future.
             {
                 let now = self.clock.now();
-                let Output { requests: new, timeout, answer } = driver.step(now, input, &mut self.closes.borrow_mut());
+                let write_time = if finish == Finish::InBackground { self.router.write_time() } else { Duration::ZERO };
+                let Output { requests: new, timeout, answer } =
+                    driver.step(now, input, write_time, &mut self.closes.borrow_mut());
                 if let Some((answer, on_answer)) = answer.and_then(|answer| Some((answer, on_answer.take()?))) {
                     on_answer(driver.machine(), answer, now);
                 }

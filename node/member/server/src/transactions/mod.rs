@@ -35,6 +35,7 @@ use tokio::sync::oneshot;
 
 use crate::metrics::{Metrics, TxnKind, TxnOutcome};
 use crate::router::{Router, timing};
+pub use drive::Finish;
 use drive::Runner;
 
 /// Maximum number of running transactions per I/O thread, including those that finish in the background.
@@ -119,11 +120,11 @@ impl<R: Router + 'static> Transactions<R> {
             let _ = sender.send((outcome, phases));
         };
         if let Some(running) = self.begin() {
-            let mut driver = Driver::new(coordinator, started + timeout, self.write_time());
+            let mut driver = Driver::new(coordinator, started + timeout);
             // The task continues after the client has disconnected or has received the outcome.
             tokio::task::spawn_local(timing::scope(async move {
                 let State { runner, contention, metrics, .. } = &*running.0;
-                let driving = runner.drive(&mut driver, |coordinator, answer, now| {
+                let driving = runner.drive(&mut driver, Finish::InBackground, |coordinator, answer, now| {
                     let attempts = coordinator.attempts();
                     contention.borrow_mut().record(has_conditions, partitions, attempts, &answer);
                     report(metrics, Outcome { answer, attempts, partitions }, now.since(started), timing::current());
@@ -144,12 +145,12 @@ impl<R: Router + 'static> Transactions<R> {
     }
 
     /// Runs a machine in the caller's task. Returns its answer, and the time until then.
-    async fn run_here<M: Timed>(&self, machine: M, timeout: Duration) -> (M::Answer, Duration) {
+    async fn run_here<M: Timed>(&self, machine: M, timeout: Duration, finish: Finish) -> (M::Answer, Duration) {
         let (runner, mut result) = (&self.state.runner, None);
         let started = runner.clock.now();
-        let mut driver = Driver::new(machine, started + timeout, self.write_time());
+        let mut driver = Driver::new(machine, started + timeout);
         // The box keeps the futures of the HTTP handlers small.
-        Box::pin(runner.drive(&mut driver, |_, answer, now| result = Some((answer, now.since(started))))).await;
+        Box::pin(runner.drive(&mut driver, finish, |_, answer, now| result = Some((answer, now.since(started))))).await;
         result.expect("a driver answers before it is over")
     }
 
@@ -157,7 +158,9 @@ impl<R: Router + 'static> Transactions<R> {
     pub async fn snapshot(&self, map: &Map, keys: Vec<Key>, timeout: Duration) -> Seen {
         let (seen, took) = match self.begin() {
             None => (Seen::Refused(Refusal::Busy), Duration::ZERO),
-            Some(_running) => self.run_here(Snapshot::new(keys, partition_of(map)), timeout).await,
+            Some(_running) => {
+                self.run_here(Snapshot::new(keys, partition_of(map)), timeout, Finish::BeforeResponse).await
+            }
         };
         let outcome = match &seen {
             Seen::Items(_) => TxnOutcome::Committed,
@@ -169,9 +172,15 @@ impl<R: Router + 'static> Transactions<R> {
     }
 
     /// Finishes an abandoned attempt, and returns its decision. Returns `None` if a partition did not reply in time.
-    pub async fn recover(&self, pointer: Pointer, found_in: PartitionId, timeout: Duration) -> Option<Decision> {
+    pub async fn recover(
+        &self,
+        pointer: Pointer,
+        found_in: PartitionId,
+        timeout: Duration,
+        finish: Finish,
+    ) -> Option<Decision> {
         let (name, anchor) = (pointer.id.name.clone(), pointer.anchor);
-        let (decision, _) = self.run_here(Recovery::new(pointer, found_in), timeout).await;
+        let (decision, _) = self.run_here(Recovery::new(pointer, found_in), timeout, finish).await;
         let decided = match decision {
             Some(Decision::Then) => "then",
             Some(Decision::Otherwise) => "else",

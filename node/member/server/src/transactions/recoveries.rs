@@ -6,7 +6,7 @@ use std::rc::Rc;
 use annulus_core::txn::Recoveries;
 use tokio::sync::mpsc;
 
-use super::Transactions;
+use super::{Finish, Transactions};
 use crate::router::Router;
 use crate::runtime::Found;
 
@@ -22,7 +22,8 @@ pub async fn recover_abandoned<R: Router + 'static>(
             let (transactions, recoveries) = (transactions.clone(), Rc::clone(&recoveries));
             tokio::task::spawn_local(async move {
                 let id = pointer.id.clone();
-                transactions.recover(pointer, partition, Recoveries::timeout(transactions.write_time())).await;
+                let timeout = Recoveries::timeout(transactions.write_time());
+                transactions.recover(pointer, partition, timeout, Finish::InBackground).await;
                 recoveries.borrow_mut().end(partition, id);
             });
         }

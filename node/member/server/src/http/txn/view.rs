@@ -35,6 +35,7 @@ use crate::http::protocol::json::to_json;
 use crate::http::protocol::{failure, query};
 use crate::http::state::edge::Edge;
 use crate::router::Router;
+use crate::transactions::Finish;
 
 /// Number of partitions that are queried concurrently.
 const CONCURRENCY: usize = 32;
@@ -178,7 +179,7 @@ pub(crate) async fn get<R: Router + 'static>(
         let abandoned = found.open.into_values().filter(|(.., age_ms)| *age_ms >= after_ms);
         let recovering = abandoned.map(|(pointer, found_in, _)| async move {
             let id = pointer.id.clone();
-            (id, edge.transactions.recover(pointer, found_in, time_left(deadline)).await)
+            (id, edge.transactions.recover(pointer, found_in, time_left(deadline), Finish::BeforeResponse).await)
         });
         let ended: Vec<_> = recovering.collect::<FuturesUnordered<_>>().collect().await;
         let before = decided.len();
