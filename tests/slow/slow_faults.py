@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
@@ -15,10 +15,9 @@ HUNG_MS = 600_000
 
 
 @contextmanager
-def delayed_calls(member: Member, calls: str, delay_ms: int, every: int = 1, threads: tuple[str, ...] = ()) -> Iterator[None]:
-    """Delays one of `every` calls. `threads` has the prefixes of the names of the affected threads. The default is all."""
-    tasks = [task for task in Path(f"/proc/{member.pid}/task").iterdir() if threads and (task / "comm").read_text().startswith(threads)]
-    targets = [f"--attach={task.name}" for task in tasks] if threads else ["--follow-forks", f"--attach={member.pid}"]
+def delayed_calls(member: Member, calls: str, delay_ms: int, every: int = 1, threads: Sequence[int] = ()) -> Iterator[None]:
+    """Delays one of `every` calls in these threads, or in all."""
+    targets = [f"--attach={thread}" for thread in threads] or ["--follow-forks", f"--attach={member.pid}"]
     command = ["strace", "-o", os.devnull, f"--trace={calls}", f"--inject={calls}:delay_enter={delay_ms}ms:when=1+{every}"]
     with subprocess.Popen([*command, *targets], stderr=subprocess.PIPE, text=True) as strace:
         try:
@@ -44,7 +43,13 @@ def limited_reads(member: Member) -> AbstractContextManager[None]:
 
 def slow_rounds(member: Member) -> AbstractContextManager[None]:
     """A round uses `write` to wake up the thread that sends its messages."""
-    return delayed_calls(member, "write", 200, threads=("lane-", "wal-"))
+    threads = []
+    for task in Path(f"/proc/{member.pid}/task").iterdir():
+        # A thread can end at any time.
+        with suppress(OSError):
+            if (task / "comm").read_text().startswith(("lane-", "wal-")):
+                threads.append(int(task.name))
+    return delayed_calls(member, "write", 200, threads=threads)
 
 
 @contextmanager

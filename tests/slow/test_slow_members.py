@@ -21,6 +21,8 @@ LEASE = {"ID": 7, "TTL": 10}
 # Each fault would delay a third of the requests by more.
 FAST_S = 0.1
 COLD_KEYS = 1500
+# Longer than the detection of a fault.
+BUSY_DISK_S = 10
 
 
 def put(member: Member, number: int) -> None:
@@ -270,11 +272,29 @@ class SlowMembers(unittest.TestCase):
     def test_no_leader_changes_if_reads_exceed_the_limit_of_a_volume(self) -> None:
         self.start_with_cold_keys()
         with self.leaders_stay_during(faults.limited_reads):
-            numbers, deadline = itertools.count(), time.monotonic() + 12
-            while time.monotonic() < deadline:
+            numbers, deadline = itertools.count(), time.monotonic() + 60
+            while metric(self.members, "disk_read_seconds_sum") < BUSY_DISK_S:
+                self.assertLess(time.monotonic(), deadline, "the gets don't wait for the disk")
                 page = [{"request_range": {"key": cold_key(next(numbers) * 7)}} for _ in range(50)]
                 self.third.send("POST /v3/kv/txn", {"success": page}, timeout_s=10)
-            self.assertGreater(metric([self.faulty], "disk_read_seconds_sum"), 6, "the leader has waited for its disk")
+
+    def test_a_thread_that_a_read_blocks_loses_its_connections_and_the_disk_is_reported(self) -> None:
+        # With one core, a member has one I/O thread, which also runs the links.
+        cores = os.sched_getaffinity(0)
+        self.addCleanup(os.sched_setaffinity, 0, cores)
+        os.sched_setaffinity(0, {min(cores)})
+        self.start_with_cold_keys()
+        idle = self.enterContext(closing(http.client.HTTPConnection(self.faulty.ip, CLIENT_PORT, timeout=1)))
+        idle.request("GET", "/healthz")
+        idle.getresponse().read()
+        with faults.delayed_calls(self.faulty, "pread64", faults.HUNG_MS, threads=[self.faulty.pid]):
+            run_load([self.third], put, 1)
+            run_load([self.third], get_cold_key, 1)
+            until("the connections are closed", lambda: b"closing its connections" in b"".join(self.faulty.log), 20)
+            self.assertEqual(idle.sock.recv(1), b"")
+            self.assertRaisesRegex(RequestError, "ConnectionReset|RemoteDisconnected", self.faulty.send, "GET /readyz")
+            self.assert_reported("hung_disk", self.faulty)
+        until("the member is ready", self.faulty.is_ready)
 
     def test_gets_leave_a_member_whose_reads_hang(self) -> None:
         self.start_with_cold_keys()

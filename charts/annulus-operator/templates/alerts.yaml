@@ -216,7 +216,7 @@ spec:
         severity: warning
       annotations:
         summary: {{ "The disk of {{ $labels.name }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} hangs" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusDiskHung" "A sync does not return, so the member stores no writes. Check its volume and the kernel log of its node. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see when the operator replaces it.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDiskHung" "A sync or read does not return, so the member stores no writes. Check its volume and the kernel log of its node. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see when the operator replaces it.") | nindent 8 }}
     - alert: AnnulusLinkDown
       expr: max by (namespace, cluster, name, other) (annulus_fault{cause="link_down"}) == 1
       for: 5m

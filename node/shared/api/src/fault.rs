@@ -7,7 +7,7 @@ use crate::id::Id;
 use crate::names::names;
 
 names! {
-    /// `hung_disk`: a sync does not return. `slow_disk`, `slow_reads`, `slow_rounds`, `starved_cpu`: the member is much slower than most others.
+    /// `hung_disk`: a sync or read does not return. `slow_disk`, `slow_reads`, `slow_rounds`, `starved_cpu`: the member is much slower than most others.
     /// `pauses`: the whole process has stopped repeatedly. `link_down`: two running members don't reach each other.
     FaultCause {
         HungDisk = "hung_disk",

@@ -26,6 +26,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use crate::closable::Closable;
 use crate::framing::{Fault, Framing};
 use crate::handover::Handover;
 use crate::quota::Reservation;
@@ -36,6 +37,8 @@ use crate::unread_parts::{Turn, UnreadParts};
 pub enum Stream {
     /// A client on the network.
     Tcp(TcpStream),
+    /// TCP that another thread can close.
+    Closable(Closable),
     /// A client on the same machine.
     Unix(UnixStream),
     /// An encrypted connection.
@@ -50,7 +53,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Encrypted for T {}
 impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Tcp(_) => "Tcp",
+            Self::Tcp(_) | Self::Closable(_) => "Tcp",
             Self::Unix(_) => "Unix",
             Self::Tls(_) => "Tls",
         })
@@ -440,6 +443,7 @@ macro_rules! inner {
                 let $inner = Pin::new($inner);
                 $call
             }
+            Stream::Closable(stream) => stream.with(|$inner| $call),
             Stream::Unix($inner) => {
                 let $inner = Pin::new($inner);
                 $call
@@ -482,6 +486,7 @@ impl AsyncWrite for Stream {
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::Tcp(stream) => stream.is_write_vectored(),
+            Self::Closable(_) => true,
             Self::Unix(stream) => stream.is_write_vectored(),
             Self::Tls(stream) => stream.is_write_vectored(),
         }

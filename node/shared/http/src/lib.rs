@@ -13,6 +13,7 @@
 //! This crate knows nothing about keys, locks or clusters, and it never retries or forwards a request.
 
 mod body;
+mod closable;
 pub mod connection;
 pub mod cross_site;
 pub mod event_stream;
@@ -40,6 +41,7 @@ mod unread_parts;
 pub mod upload;
 
 pub use body::{Body, Trailers};
+pub use closable::{Closable, Sockets};
 pub use connection::{Connection, Stream, Timeouts};
 pub use exchange::Exchange;
 pub use framing::Fault;

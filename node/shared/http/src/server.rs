@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::body::Body;
+use crate::closable::Sockets;
 use crate::connection::{Connection, Returned, Stream, TimedStream, Timeouts};
 use crate::framing::{Fault, MAX_HEAD_BYTES};
 use crate::gathered::Gathered;
@@ -138,8 +139,8 @@ impl Server {
         let _ = match stream {
             Stream::Tcp(stream) => stream.into_std().and_then(|stream| write_and_close(stream, &response)),
             Stream::Unix(stream) => stream.into_std().and_then(|stream| write_and_close(stream, &response)),
-            // Its handshake would need a task.
-            Stream::Tls(_) => Ok(()),
+            // No listener returns these.
+            Stream::Tls(_) | Stream::Closable(_) => Ok(()),
         };
     }
 }
@@ -192,6 +193,12 @@ impl Accepted {
     /// Allows [`MAX_STREAMS`] open requests.
     pub fn with_grpc(self) -> Self {
         Self { max_streams: MAX_STREAMS, ..self }
+    }
+
+    /// Adds a TCP connection to `sockets`. Call it before the handshake.
+    pub fn closable_by(self, sockets: &Sockets) -> Self {
+        let Stream::Tcp(stream) = self.stream else { return self };
+        Self { stream: Stream::Closable(sockets.add(stream)), ..self }
     }
 
     /// Address of the client; `None` for a Unix socket.

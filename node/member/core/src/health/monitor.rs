@@ -140,7 +140,7 @@ impl Monitor {
 
     /// Returns the members with which the runtime should exchange vitals on separate connections. If links seem to be up and deliver
     /// nothing, their thread may be waiting for the disk.
-    pub fn unheard(&self, now: Instant, map: &Map) -> Vec<MemberId> {
+    pub fn blocked_links(&self, now: Instant, map: &Map) -> Vec<MemberId> {
         let may_be_blocked = map.level >= HEALTH_LEVEL && self.vitals.measurements.unfinished >= SEND_INTERVAL;
         self.peers.silent(now).filter(|_| may_be_blocked).collect()
     }

@@ -278,12 +278,12 @@ fn the_requests_on_a_new_connection_survive_older_vitals() {
 #[test]
 fn vitals_need_other_connections_only_if_the_disk_blocks_and_the_links_are_silent() {
     let mut store = Store::new();
-    let unheard = |store: &Store, after_ms| store.monitors[0].unheard(store.now + ms(after_ms), &store.map);
-    assert_eq!(unheard(&store, 1000), []);
+    let blocked_links = |store: &Store, after_ms| store.monitors[0].blocked_links(store.now + ms(after_ms), &store.map);
+    assert_eq!(blocked_links(&store, 1000), []);
     store.run(1000, hung(1000));
-    assert_eq!([0, 1000].map(|after_ms| unheard(&store, after_ms)), [vec![], vec![id(2), id(3)]]);
+    assert_eq!([0, 1000].map(|after_ms| blocked_links(&store, after_ms)), [vec![], vec![id(2), id(3)]]);
     store.map.level -= 1;
-    assert_eq!(unheard(&store, 1000), []);
+    assert_eq!(blocked_links(&store, 1000), []);
 }
 
 #[test]

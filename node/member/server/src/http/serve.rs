@@ -2,6 +2,7 @@
 //!
 //! Every response except those of `etcd` passes through `Edge::respond`. Add response headers for all routes there.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use annulus_api::route::{Right, Route};
 use annulus_http::event_stream::EventSource;
 use annulus_http::response::Response;
 use annulus_http::server::{Accepted, LocalExecutor, OnRejected, Server};
-use annulus_http::{Connection, Exchange, Kind, Listener, Problem, upload};
+use annulus_http::{Connection, Exchange, Kind, Listener, Problem, Sockets, upload};
+use futures_util::future::{join, select};
 use http::request::Parts;
 use http::{Method, Request};
 use hyper::body::Incoming;
@@ -71,6 +73,8 @@ pub async fn serve<R: Router + 'static>(
         Port::Client => &resources.client_connections,
         Port::Admin => &resources.admin_connections,
     };
+    let sockets = Sockets::default();
+    let checks = resources.watchdog.watch(&listener, sockets.clone());
     let server = Server {
         listener: Listener::Tcp(listener),
         connections: connections.clone(),
@@ -79,15 +83,22 @@ pub async fn serve<R: Router + 'static>(
         shutdown_timeout: resources.limits.shutdown_timeout,
     };
     let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
-    let serving =
-        server.run(shutdown, |tasks, accepted| drop(tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted))));
+    let serving = server.run(shutdown, |tasks, accepted| {
+        tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted.closable_by(&sockets)));
+    });
+    let watched = async {
+        match checks {
+            Ok(checks) => _ = select(pin!(checks), pin!(edge.stopped())).await,
+            Err(error) => tracing::warn!(%error, "the connections of a port will stay open if its thread is blocked"),
+        }
+    };
     // Only one thread serves the admin port, so it also has the tasks that a member needs once.
     if port == Port::Admin {
         let metrics = InsightMetrics(Arc::downgrade(&edge.resources));
         edge.resources.metrics.register(|registry| registry.register_collector(Box::new(metrics)));
     }
     tokio::select! {
-        () = serving => {}
+        _ = join(serving, watched) => {}
         () = insight::limit_exchange::run(&edge), if port == Port::Admin => {}
     }
 }

@@ -2,24 +2,26 @@
 //!
 //! It uses neither the disk nor a lane, so it continues while those hang. It sleeps most of the time, so load alone does not delay it.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
 use annulus_api::fault::Fault;
 use annulus_core::frame::{self, Item};
-use annulus_core::health::{SAMPLE_INTERVAL, Sample};
+use annulus_core::health::{Cause, SAMPLE_INTERVAL, Sample};
 use annulus_core::map::Map;
 use annulus_core::time::Instant;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::faults;
+use crate::http::Resources;
 use crate::runtime::{Clock, Links, ReplyQueue, Shared};
 
 pub(super) struct MonitorThread {
     pub(super) shared: Arc<Shared>,
     pub(super) links: Links,
+    pub(super) resources: Weak<Resources>,
     pub(super) replies: Vec<ReplyQueue>,
     pub(super) clock: Clock,
 }
@@ -55,6 +57,11 @@ impl MonitorThread {
             let can_serve = self.shared.can_serve(now);
             has_served |= can_serve;
             self.shared.health.sheds_clients.store(has_served && !can_serve, Ordering::Relaxed);
+            let is_hung =
+                self.shared.health.monitor().obstacle(now).is_some_and(|fault| fault.cause == Cause::HungDisk);
+            if is_hung && let Some(resources) = self.resources.upgrade() {
+                resources.watchdog.check();
+            }
             let faults = faults::list(&self.shared, now);
             log_changes(&logged, &faults);
             logged = faults;

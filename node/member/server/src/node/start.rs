@@ -288,7 +288,7 @@ async fn serve(
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security, integrity };
     let resources = resources(&config, &parts, info)?;
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
-    start_links(listeners.peer, peers, &parts.membership)?;
+    start_links(listeners.peer, peers, &parts.membership, &resources)?;
     tokio::task::spawn_local(parts.membership.clone().receive_maps(maps));
     tokio::task::spawn_local(addresses::correct(Rc::clone(&router), Arc::clone(&parts.shared), known));
     start_repairs(&config, &router);
@@ -327,7 +327,12 @@ fn log_start(identity: &Identity, config: &Config) {
 }
 
 /// Starts both sides of the links, and the monitor that chooses their paths.
-fn start_links(port: std::net::TcpListener, peers: Peers, membership: &Membership) -> Result<(), Error> {
+fn start_links(
+    port: std::net::TcpListener,
+    peers: Peers,
+    membership: &Membership,
+    resources: &Arc<Resources>,
+) -> Result<(), Error> {
     tokio::task::spawn_local(peers::accept::serve(listener(port)?, peers.clone()));
     tokio::task::spawn_local(dial_members(membership.clone(), peers.clone()));
     let Peers { shared, links, replies, clock, addresses, security, .. } = peers;
@@ -337,7 +342,7 @@ fn start_links(port: std::net::TcpListener, peers: Peers, membership: &Membershi
         .name("vitals".to_owned())
         .spawn(move || runtime.block_on(exchange.run()))
         .map_err(Error::Thread)?;
-    MonitorThread { shared, links, replies, clock }.start().map_err(Error::Thread)
+    MonitorThread { shared, links, resources: Arc::downgrade(resources), replies, clock }.start().map_err(Error::Thread)
 }
 
 /// Starts the tasks that repair the volumes of this member and of others.

@@ -42,7 +42,7 @@ impl VitalsExchange {
         loop {
             sleep(PAUSE).await;
             let Some(map) = self.shared.map().filter(|_| !self.shared.is_clone()) else { continue };
-            let members = self.shared.health.monitor().unheard(self.clock.now(), &map);
+            let members = self.shared.health.monitor().blocked_links(self.clock.now(), &map);
             let exchange = async |member| {
                 let result = timeout(TIMEOUT, self.exchange(&map, member)).await;
                 tracing::debug!(peer = %member, ?result, "sent vitals without the link");

@@ -10,3 +10,4 @@ pub(super) mod lock_lookups;
 pub(super) mod port;
 pub(super) mod resources;
 pub(super) mod watch_hub;
+mod watchdog;

@@ -12,6 +12,7 @@ use super::etcd_quotas::Quotas;
 use super::insight::InsightState;
 use super::limits::{Limits, ReplyMemory};
 use super::watch_hub::Hub;
+use super::watchdog::Watchdog;
 use crate::activity::Activity;
 use crate::limiting::Limiter;
 use crate::metrics::Metrics;
@@ -38,6 +39,7 @@ pub struct Resources {
     pub(crate) etcd: Quotas,
     pub(crate) activity: Activity,
     pub(crate) limiter: Limiter,
+    pub(crate) watchdog: Watchdog,
     pub(crate) insight: InsightState,
     /// Held while this member creates a moment.
     pub(crate) new_moment: Mutex<()>,
@@ -67,6 +69,7 @@ impl Resources {
             backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
             activity,
             limiter: Limiter::default(),
+            watchdog: Watchdog::default(),
             insight: InsightState::default(),
             limits,
             metrics,
