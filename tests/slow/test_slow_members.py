@@ -203,6 +203,12 @@ class SlowMembers(unittest.TestCase):
             self.assert_served(run_load(self.members, put_with_slow_syncs, 10), limit_s=3)
             self.assertNotIn("faults", self.third.json("GET /v1/ring"))
 
+    def test_no_leader_changes_if_all_disks_are_very_slow_but_not_equally(self) -> None:
+        self.start(ANNULUS_OVERLAY_MAX_AGE="5s")
+        with self.leaders_stay_during(lambda member: faults.slow_syncs(member, 1000 * (1 + self.members.index(member)))):
+            for number in range(6):
+                put_with_very_slow_syncs(self.third, number)
+
     def test_reads_continue_if_all_disks_hang(self) -> None:
         self.start()
         with self.leaders_stay_during(lambda member: faults.slow_syncs(member, faults.HUNG_MS)):

@@ -78,7 +78,10 @@ impl Episode {
         match rng.below(10) {
             0 => {
                 episode.sync_us = rng.within(100_000..=3_000_000);
-                episode.slow.extend((0..members).map(|member| (member, Slowness::SlowSyncs(episode.sync_us))));
+                let times = episode.sync_us / 3..=episode.sync_us;
+                episode
+                    .slow
+                    .extend((0..members).map(|member| (member, Slowness::SlowSyncs(rng.within(times.clone())))));
             }
             1 => {
                 episode.sync_us = rng.within(150_000..=400_000);

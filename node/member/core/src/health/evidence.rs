@@ -54,6 +54,7 @@ impl Evidence<'_> {
                 _ if self.may_be_caused_by_many_reads(cause) && !reads_as_much => false,
                 // The unfinished work can be a sync, which takes longer than a read.
                 Cause::SlowReads => other.read?.max(other.unfinished / FACTOR) <= limit && !has_same_cause,
+                _ if other.sync.is_none() && other.longest > limit => false,
                 _ => other.sync?.max(other.unfinished) <= limit,
             })
         })
@@ -67,7 +68,8 @@ impl Evidence<'_> {
 
     pub(super) fn hangs_alone(&self) -> bool {
         is_majority(self.others.iter().filter_map(|Vitals { measurements: other, .. }| {
-            let is_faster = other.disk_time() <= self.own.unfinished / FACTOR;
+            let age = self.own.unfinished;
+            let is_faster = other.disk_time().max(other.longest) <= age / FACTOR && !other.could_take(age);
             let is_idle = other.sync.is_none() && is_faster;
             (!is_idle).then_some(is_faster)
         }))

@@ -79,6 +79,7 @@ impl Meter {
             pauses: u32::try_from(self.pauses.len()).unwrap_or(u32::MAX),
             reads_per_second: u32::try_from(device_reads * 1000 / period.as_millis()).unwrap_or(u32::MAX),
             round: self.rounds.add(now, Some(sample.round)).unwrap_or_default(),
+            longest: self.latest.iter().map(|sample| sample.unfinished).max().unwrap_or_default(),
         }
     }
 }

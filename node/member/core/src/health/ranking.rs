@@ -7,7 +7,7 @@ use annulus_types::id::{GroupId, MemberId};
 
 use crate::bugs::{Bug, planted};
 use crate::health::evidence::FACTOR;
-use crate::health::vitals::{Cause, Fault, Vitals};
+use crate::health::vitals::{Cause, Fault, Measurements, Vitals};
 use crate::map::Map;
 
 /// Longest expected time to store a vote or an entry.
@@ -110,9 +110,8 @@ impl Ranking {
 /// Whether no majority of a group is much faster than a hung disk. Ranks are not enough: of disks that hang together, one is found first.
 fn is_stalled(running: &[&Vitals], voters: usize) -> bool {
     let age = running.iter().filter(|it| it.is_hung()).map(|it| it.measurements.unfinished).max();
-    let faster = |age: Duration| {
-        running.iter().filter(|it| !it.is_hung() && it.measurements.disk_time() <= age / FACTOR).count()
-    };
+    let is_faster = |it: Measurements, age: Duration| it.disk_time() <= age / FACTOR && !it.could_take(age);
+    let faster = |age| running.iter().filter(|it| !it.is_hung() && is_faster(it.measurements, age)).count();
     age.is_some_and(|age| faster(age) <= voters / 2) && !planted(Bug::NeededMemberLeaves)
 }
 

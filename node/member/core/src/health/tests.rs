@@ -114,6 +114,20 @@ fn disks_that_hang_together_are_reported_later_and_have_no_probation() {
 }
 
 #[test]
+fn a_disk_does_not_hang_alone_if_the_others_are_very_slow_too() {
+    let mut store = Store::new();
+    store.run(1000, [syncs(1); 3]);
+    store.run(1000, [1900, 1900, 950].map(unfinished));
+    assert_eq!(store.run(1000, [2900, 50, 50].map(unfinished)), HEALTHY, "the others have just begun their next syncs");
+    store.run(6000, [3000, 2000, 1000].map(syncs));
+    let ranks = [9000, 12_000, 40_000].map(|age_ms| {
+        store.run(1000, [unfinished(age_ms), syncs(2000), syncs(1000)]);
+        store.monitors[2].ranking().of_replica(id(1), GroupId(1))
+    });
+    assert_eq!(ranks, [Rank::Healthy, Rank::Slow, Rank::Hung]);
+}
+
+#[test]
 fn a_hung_disk_stays_in_a_group_that_has_lost_another_replica() {
     let mut store = Store::new();
     for (cut, expected) in [(vec![], Rank::Hung), (vec![[1, 2], [2, 3]], Rank::Slow), (vec![], Rank::Hung)] {

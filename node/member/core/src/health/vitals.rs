@@ -8,6 +8,10 @@ use crate::codec::{Codec, Reader, Result, Writer, encodings};
 
 /// The format level from which members send vitals and relay frames.
 pub const HEALTH_LEVEL: u16 = 16;
+/// A leadership gains little from moving to a disk with slower syncs than this.
+const VERY_SLOW_SYNC: Duration = Duration::from_millis(500);
+/// Some work counts as one operation, but has several syncs and waits for those of other lanes.
+const MAX_SYNCS_IN_SERIES: u32 = 16;
 
 /// The report of one member to all others.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -39,6 +43,8 @@ pub struct Measurements {
     pub reads_per_second: u32,
     /// Median age of the oldest blocked round. A request waits about this time for that lane.
     pub round: Duration,
+    /// The highest recent value of `unfinished`. Unlike a median, it shows at once that a disk has become slow.
+    pub longest: Duration,
 }
 
 /// The reason why a member should not lead.
@@ -70,6 +76,11 @@ impl Vitals {
 }
 
 impl Measurements {
+    /// Whether work of this age on another disk could be just a series of syncs like those of this one.
+    pub(super) fn could_take(self, age: Duration) -> bool {
+        self.sync.unwrap_or(self.longest) > VERY_SLOW_SYNC.max(age / MAX_SYNCS_IN_SERIES)
+    }
+
     /// Returns the time of a usual sync, or of the unfinished work if that is longer.
     pub(super) fn disk_time(self) -> Duration {
         self.unfinished.max(self.sync.unwrap_or_default())
@@ -89,7 +100,7 @@ encodings! {
     }
     struct Measurements {
         sync: Option<Micros>, read: Option<Micros>, unfinished: Micros, cpu_wait: Micros, cpu_used: Micros, pauses: u32,
-        reads_per_second: u32, round: Micros,
+        reads_per_second: u32, round: Micros, longest: Micros,
     }
     struct Fault { cause: Cause, took: Micros, probation: Option<Micros> }
     enum Cause { 1 => HungDisk, 2 => SlowDisk, 3 => SlowReads, 4 => StarvedCpu, 5 => Pauses, 6 => SlowRounds, }

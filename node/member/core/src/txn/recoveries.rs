@@ -23,7 +23,7 @@ pub struct Recoveries {
 }
 
 impl Recoveries {
-    /// Returns the timeout of one recovery, which needs three writes in sequence. After it, the next report starts a new one.
+    /// Returns the timeout of one recovery, which decides after three writes in sequence. After it, the next report starts a new one.
     pub fn timeout(write_time: Duration) -> Duration {
         Duration::from_secs(5) + 3 * write_time
     }
