@@ -300,6 +300,7 @@ class SlowMembers(unittest.TestCase):
             self.assertEqual(idle.sock.recv(1), b"")
             self.assertRaisesRegex(RequestError, "ConnectionReset|RemoteDisconnected", self.faulty.send, "GET /readyz")
             self.assert_reported("hung_disk", self.faulty)
+            self.assertNotIn(f"Start {self.faulty.name}", self.status())
         until("the member is ready", self.faulty.is_ready)
 
     def test_gets_leave_a_member_whose_reads_hang(self) -> None:

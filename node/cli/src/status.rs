@@ -312,7 +312,9 @@ fn missing_members(ring: &Ring, health: &[Health]) -> Option<String> {
     let (alive, dead): (Vec<_>, Vec<_>) = ring::by_name(ring).into_iter().zip(health).partition(|(_, it)| it.alive);
     let copies = |replicas: &[MemberId]| alive.iter().filter(|(member, _)| replicas.contains(&member.id)).count();
     let last = ring.assignments().iter().filter(|assignment| copies(&assignment.replicas) == 1).count();
-    let dead: Vec<&str> = dead.iter().map(|(member, _)| member.name.as_str()).collect();
+    // A member that reports a hung disk is running, although it does not respond.
+    let dead = dead.iter().filter(|(member, _)| !is_hung(ring, member.id));
+    let dead: Vec<&str> = dead.map(|(member, _)| member.name.as_str()).collect();
     let partitions = if last == 1 { "1 partition has".to_owned() } else { format!("{last} partitions have") };
     let risk = match last {
         // If no member responds at its own address, this client reaches the store in another way.

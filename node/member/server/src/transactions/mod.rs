@@ -188,7 +188,12 @@ impl<R: Router + 'static> Transactions<R> {
             None => "unknown",
         };
         self.state.metrics.txns.observe_recovery(decided);
-        tracing::info!(transaction = %display_name(&name), %found_in, %anchor, decided, "ended an abandoned transaction");
+        let message = if decision.is_some() {
+            "ended an abandoned transaction"
+        } else {
+            "could not end an abandoned transaction yet"
+        };
+        tracing::info!(transaction = %display_name(&name), %found_in, %anchor, decided, "{message}");
         decision
     }
 }
