@@ -85,7 +85,7 @@ async fn a_slow_member_is_reported_once_and_is_not_replaced() {
     scene.nodes.add_fault(probation);
     rounds(&mut scene, AFTER_SECONDS + 5).await;
     assert_eq!((&*condition(&scene, "Degraded").0, scene.pod_uids()), ("False AllWell", pods));
-    assert_eq!((notes(&scene, "FaultEnded").len(), notes(&scene, "MemberInTrouble").len()), (3, 0));
+    assert_eq!((notes(&scene, "FaultEnded").len(), notes(&scene, "MemberInTrouble").len()), (4, 0));
 }
 
 #[tokio::test]
