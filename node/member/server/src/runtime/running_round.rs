@@ -53,7 +53,8 @@ fn is_blocked(thread: u32) -> bool {
     line.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with('R'))
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(target_os = "linux")]
+#[cfg(test)]
 mod tests {
     use super::*;
 
