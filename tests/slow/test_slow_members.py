@@ -206,8 +206,8 @@ class SlowMembers(unittest.TestCase):
     def test_no_leader_changes_if_all_disks_are_very_slow_but_not_equally(self) -> None:
         self.start(ANNULUS_OVERLAY_MAX_AGE="5s")
         with self.leaders_stay_during(lambda member: faults.slow_syncs(member, 1000 * (1 + self.members.index(member)))):
-            for number in range(6):
-                put_with_very_slow_syncs(self.third, number)
+            # Each sync ends all waiting requests at once. Under strace, hundreds of them would use the CPU for seconds.
+            self.assert_served(run_load(self.members, put_with_very_slow_syncs, 25, per_second=4), limit_s=60)
 
     def test_reads_continue_if_all_disks_hang(self) -> None:
         self.start()
