@@ -26,6 +26,7 @@ pub mod activity;
 mod admin_calls;
 pub mod budgets;
 mod causes;
+mod client_tasks;
 pub mod config;
 pub mod http;
 mod limiting;

@@ -11,7 +11,7 @@ use annulus_api::header;
 use annulus_api::route::{Right, Route};
 use annulus_http::event_stream::EventSource;
 use annulus_http::response::Response;
-use annulus_http::server::{Accepted, LocalExecutor, OnRejected, Server};
+use annulus_http::server::{Accepted, OnRejected, Server};
 use annulus_http::{Connection, Exchange, Kind, Listener, Problem, Sockets, upload};
 use futures_util::future::{join, select};
 use http::request::Parts;
@@ -39,6 +39,7 @@ use super::state::port::Port;
 use super::state::resources::{Resources, SERVER};
 use super::watch::{self, cors};
 use super::{backup, etcd, insight, txn};
+use crate::client_tasks::{self, Sliced};
 use crate::metrics::Metrics;
 use crate::router::{Router, timing};
 use crate::security::InEffect;
@@ -84,7 +85,11 @@ pub async fn serve<R: Router + 'static>(
     };
     let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
     let serving = server.run(shutdown, |tasks, accepted| {
-        tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted.closable_by(&sockets)));
+        let connection = Rc::clone(&edge).serve_connection(accepted.closable_by(&sockets));
+        match port {
+            Port::Client => tasks.spawn_local(Sliced::new(connection)),
+            Port::Admin => tasks.spawn_local(connection),
+        };
     });
     let watched = async {
         match checks {
@@ -142,7 +147,7 @@ impl<R: Router + 'static> Edge<R> {
                 })
             })
         };
-        accepted.serve(timeouts, LocalExecutor, self.shutdown(), handler).await;
+        accepted.serve(timeouts, client_tasks::Executor, self.shutdown(), handler).await;
     }
 
     /// Responds to one request of a connection.

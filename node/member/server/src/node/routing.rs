@@ -148,8 +148,7 @@ impl NodeRouter {
                 (waiting, receiver)
             }
             Target::Member(member) => {
-                let bytes = payload::of_write(&operation).filter(|bytes| *bytes >= payload::LARGE_BYTES);
-                if bytes.is_some_and(|bytes| !self.parts.links.has_room_to_forward(member, bytes)) {
+                if !self.parts.links.has_room_to_forward(member, payload::of_write(&operation).unwrap_or(0)) {
                     return Attempt::Busy;
                 }
                 let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, member, until });

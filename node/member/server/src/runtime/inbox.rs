@@ -1,4 +1,6 @@
-//! The input queue of a lane, with an estimate of the queued work.
+//! The input queues of a lane, with an estimate of the queued work.
+//!
+//! Requests have a separate queue, so that they can neither delay nor displace a heartbeat. All other inputs go first.
 //!
 //! A producer runs the round itself if there is little work ([`super::driver`]), so the inbox tracks its total weight.
 //! A message without entries weighs 1, and a request for one key weighs 4. Slow inputs exceed the inline limit on their
@@ -18,8 +20,10 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::messages::LaneInput;
 
-/// Maximum number of queued inputs.
-const CAPACITY: usize = 8192;
+/// Maximum number of queued requests.
+const MAX_REQUESTS: usize = 8192;
+/// Maximum number of other inputs. Most of them have the messages of a whole round.
+const MAX_MESSAGES: usize = 2048;
 /// Above this weight, the lane's own thread runs the round. The wake-up then costs little per input, and the producer
 /// has other work.
 const MAX_INLINE_WEIGHT: usize = 128;
@@ -27,23 +31,29 @@ const MAX_INLINE_WEIGHT: usize = 128;
 const HEAVY: usize = MAX_INLINE_WEIGHT + 1;
 /// The weight of a scan, which may read some mebibytes.
 const SCAN: usize = MAX_ROUND_WEIGHT / 2;
-/// A round stops taking inputs at this weight, which bounds its duration.
+/// A round stops taking inputs from a queue at this weight.
 const MAX_ROUND_WEIGHT: usize = 32 * MAX_INLINE_WEIGHT;
 /// The weight of a request for one key.
 const REQUEST: usize = 4;
 /// Number of written bytes per unit of weight.
 const BYTES_PER_WEIGHT: usize = 1024;
 
-/// A bounded queue of inputs.
+/// The inputs that wait for a round.
 pub(super) struct Inbox {
-    sender: Sender<LaneInput>,
-    receiver: Receiver<LaneInput>,
+    /// With their cancellations, which must not overtake them.
+    requests: Queue,
+    messages: Queue,
     /// Total weight of the queued inputs, including those that are being added.
     weight: AtomicUsize,
     /// Bytes of the inputs. They count until the flow control has passed them on.
     queued: Arc<Queued>,
     /// The lane's own thread.
     thread: OnceLock<Thread>,
+}
+
+struct Queue {
+    sender: Sender<LaneInput>,
+    receiver: Receiver<LaneInput>,
 }
 
 /// The lane's inbox is full, and the input was dropped.
@@ -53,8 +63,9 @@ pub struct InboxFull;
 
 impl Inbox {
     pub(super) fn new(queued: Arc<Queued>) -> Self {
-        let (sender, receiver) = bounded(CAPACITY);
-        Self { sender, receiver, weight: AtomicUsize::new(0), queued, thread: OnceLock::new() }
+        let [requests, messages] =
+            [MAX_REQUESTS, MAX_MESSAGES].map(bounded).map(|(sender, receiver)| Queue { sender, receiver });
+        Self { requests, messages, weight: AtomicUsize::new(0), queued, thread: OnceLock::new() }
     }
 
     /// Makes the calling thread the one that [`Self::wake`] wakes.
@@ -87,7 +98,9 @@ impl Inbox {
         let weight = weight(&input);
         // Add the weight first, so that a thread that sees the input also sees its weight.
         self.weight.fetch_add(weight, Ordering::Relaxed);
-        if let Err(rejected) = self.sender.try_send(input) {
+        let is_request = matches!(input, LaneInput::Request { .. } | LaneInput::Cancel { .. });
+        let queue = if is_request { &self.requests } else { &self.messages };
+        if let Err(rejected) = queue.sender.try_send(input) {
             match rejected.into_inner() {
                 LaneInput::Request { operation, .. } => {
                     self.queued.remove_writes(payload::of_write(&operation).unwrap_or(0));
@@ -103,17 +116,25 @@ impl Inbox {
         Ok(weight < HEAVY)
     }
 
-    /// Removes the inputs for one round.
-    pub(super) fn take(&self) -> Vec<LaneInput> {
-        let (mut inputs, mut taken) = (Vec::with_capacity(self.len().min(MAX_ROUND_WEIGHT / REQUEST)), 0);
-        while taken < MAX_ROUND_WEIGHT
-            && let Ok(input) = self.receiver.try_recv()
-        {
-            taken += weight(&input);
-            inputs.push(input);
-        }
-        self.weight.fetch_sub(taken, Ordering::Relaxed);
-        inputs
+    /// Returns the requests for one round. They have all arrived before this call, and each stays queued until the iterator returns it.
+    pub(super) fn requests(&self) -> impl Iterator<Item = LaneInput> {
+        self.take_from(&self.requests)
+    }
+
+    /// Like [`Self::requests`], for all other inputs.
+    pub(super) fn messages(&self) -> impl Iterator<Item = LaneInput> {
+        self.take_from(&self.messages)
+    }
+
+    fn take_from(&self, queue: &Queue) -> impl Iterator<Item = LaneInput> {
+        let mut taken = 0;
+        (0..queue.receiver.len()).map_while(move |_| {
+            let input = (taken < MAX_ROUND_WEIGHT).then(|| queue.receiver.try_recv().ok())??;
+            let weight = weight(&input);
+            taken += weight;
+            self.weight.fetch_sub(weight, Ordering::Relaxed);
+            Some(input)
+        })
     }
 
     /// Whether the queued work is small enough to run inline.
@@ -122,11 +143,11 @@ impl Inbox {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.receiver.is_empty()
+        self.requests.receiver.is_empty() && self.messages.receiver.is_empty()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.receiver.len()
+        self.requests.receiver.len() + self.messages.receiver.len()
     }
 }
 
@@ -253,7 +274,7 @@ mod tests {
         assert!(inbox.is_light());
         inbox.put(put(10)).unwrap();
         assert!(!inbox.is_light());
-        assert_eq!(inbox.take().len(), 33);
+        assert_eq!(inbox.requests().count(), 33);
         assert!(inbox.is_light());
     }
 
@@ -266,7 +287,7 @@ mod tests {
             assert_eq!(inbox.put(heavy), Ok(false));
             assert_eq!(inbox.put(put(10)), Ok(true));
             assert!(!inbox.is_light());
-            assert_eq!(inbox.take().len(), 2);
+            assert_eq!(inbox.messages().chain(inbox.requests()).count(), 2);
             assert!(inbox.is_light());
         }
     }
@@ -278,11 +299,28 @@ mod tests {
             let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, txns: None };
             inbox.put(request(Operation::Scan { scan, consistency: Consistency::Stale })).unwrap();
         }
-        assert_eq!((inbox.take().len(), inbox.take().len(), inbox.take().len()), (2, 2, 1));
+        assert_eq!((inbox.requests().count(), inbox.requests().count(), inbox.requests().count()), (2, 2, 1));
         for _ in 0..2000 {
             inbox.put(put(10)).unwrap();
         }
-        assert_eq!((inbox.take().len(), inbox.take().len()), (1024, 976));
+        assert_eq!((inbox.requests().count(), inbox.requests().count()), (1024, 976));
+    }
+
+    #[test]
+    fn a_message_is_accepted_and_taken_while_the_queue_of_requests_is_full() {
+        let inbox = inbox();
+        while inbox.put(LaneInput::Cancel { group: GroupId(1), reply_to: ReplyTo::Local(0) }).is_ok() {}
+        inbox.put(LaneInput::Peer { from: MemberId::new(1).unwrap(), messages: Vec::new() }).unwrap();
+        assert_eq!((inbox.messages().count(), inbox.len()), (1, MAX_REQUESTS));
+    }
+
+    #[test]
+    fn a_round_gets_no_request_that_arrives_after_its_start() {
+        let inbox = inbox();
+        inbox.put(put(10)).unwrap();
+        let requests = inbox.requests();
+        inbox.put(put(10)).unwrap();
+        assert_eq!((requests.count(), inbox.len()), (1, 1));
     }
 
     #[test]
@@ -297,15 +335,15 @@ mod tests {
         let inbox = inbox();
         let member = MemberId::new(1).unwrap();
         let mut refused = 0;
-        for _ in 0..2 * CAPACITY {
+        for _ in 0..2 * MAX_MESSAGES {
             refused += usize::from(inbox.put(LaneInput::Unreachable(member)) == Err(InboxFull));
         }
-        assert_eq!(refused, CAPACITY);
+        assert_eq!(refused, MAX_MESSAGES);
         let mut taken = 0;
         while !inbox.is_empty() {
-            taken += inbox.take().len();
+            taken += inbox.messages().count();
         }
-        assert_eq!(taken, CAPACITY);
+        assert_eq!(taken, MAX_MESSAGES);
         assert!(inbox.is_empty() && inbox.is_light());
         assert_eq!(inbox.weight.load(Ordering::Relaxed), 0);
     }

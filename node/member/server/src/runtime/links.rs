@@ -17,7 +17,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 /// Maximum number of queued frames per link.
-const QUEUE_FRAMES: usize = 1024;
+const QUEUE_FRAMES: usize = 4096;
 /// Maximum number of queued bytes per link.
 const QUEUE_BYTES: usize = 128 * 1024 * 1024;
 /// Bytes of small frames that each link accepts, even if the budget is used up.
@@ -140,9 +140,12 @@ impl Links {
         })
     }
 
-    /// Whether a link has room for a forwarded request. These get half of the budget, so that entries have room too.
+    /// Whether a link has room for a forwarded request. These get half of its frames and of the budget, so that heartbeats and
+    /// entries have room too.
     pub fn has_room_to_forward(&self, member: MemberId, bytes: usize) -> bool {
-        self.has_room(member, bytes, self.budget_bytes / 2)
+        let link = self.to(self.relay(member).map_or(member, |relay| relay.through));
+        link.is_none_or(|link| link.frames.capacity() > QUEUE_FRAMES / 2)
+            && (bytes < LARGE_BYTES || self.has_room(member, bytes, self.budget_bytes / 2))
     }
 
     fn has_room(&self, member: MemberId, bytes: usize, budget_bytes: usize) -> bool {
@@ -261,6 +264,15 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
+
+    #[test]
+    fn forwarded_requests_leave_room_for_heartbeats() {
+        let (links, member) = (Links::new(8 * MIB), MemberId::new(1).unwrap());
+        let (_frames, state) = links.add(member).unwrap();
+        state.set_connected(true);
+        while links.has_room_to_forward(member, 0) && links.send(member, Bytes::from_static(b"get")) {}
+        assert!(links.send(member, Bytes::from_static(b"heartbeat")));
+    }
 
     #[test]
     fn slow_members_share_the_budget_and_leave_room_for_others() {

@@ -30,6 +30,9 @@ use super::pending::PendingRequests;
 use super::shared_lane::SharedLane;
 use super::timer::Timer;
 
+/// A round takes no further request after it has spent this time on requests. Messages and ticks then get their turn.
+const REQUEST_SLICE: Duration = Duration::from_millis(10);
+
 /// A lane and all state that its rounds use. The driver keeps it behind a mutex.
 pub(super) struct Rounds {
     lane: Lane<LaneState>,
@@ -70,8 +73,8 @@ impl Rounds {
         let events = self.disk.take_events();
         let takes_inputs =
             self.takes_inputs() || self.flow.takes_inputs_with_tick() && self.timer.is_tick_due(self.timer.now());
-        let inputs = if takes_inputs { inbox.take() } else { Vec::new() };
-        // Read the clock after taking the inputs: no read may be checked against a time before its arrival.
+        let inputs = takes_inputs.then(|| (inbox.requests(), inbox.messages()));
+        // Read the clock after choosing the inputs: no read may be checked against a time before its arrival.
         let now = self.timer.now();
         self.shared.gauges().round.begin(now);
         for event in events {
@@ -84,9 +87,9 @@ impl Rounds {
         for rejection in self.flow.take_expired(now) {
             self.execute(now, rejection)?;
         }
-        for input in inputs {
-            self.input(now, input)?;
-            self.flow.count_replies(&mut self.lane);
+        if let Some((requests, mut messages)) = inputs {
+            messages.try_for_each(|message| self.input(now, message))?;
+            self.serve_for_one_slice(now, requests)?;
         }
         if self.timer.is_tick_due(now) {
             self.tick(now)?;
@@ -153,6 +156,21 @@ impl Rounds {
         self.lane.sends_snapshots_in(now).is_some_and(|wait| wait.is_zero())
     }
 
+    fn serve_for_one_slice(
+        &mut self,
+        now: Instant,
+        requests: impl Iterator<Item = LaneInput>,
+    ) -> Result<(), LaneFailure> {
+        let end = self.timer.now() + REQUEST_SLICE;
+        for request in requests {
+            self.input(now, request)?;
+            if self.timer.now() >= end {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn event(&mut self, now: Instant, event: LaneEvent) -> Result<(), LaneFailure> {
         match event {
             LaneEvent::Persisted(proofs) => {
@@ -215,6 +233,7 @@ impl Rounds {
             LaneInput::Inspected(inspected) => self.lane.inspected(now, inspected)?,
             LaneInput::Close(done) => self.disk.close(done),
         }
+        self.flow.count_replies(&mut self.lane);
         Ok(())
     }
 

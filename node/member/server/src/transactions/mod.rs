@@ -33,6 +33,7 @@ use annulus_core::txn::{Answer, Contention, Coordinator, Failure, Recovery, Seen
 use rand::Rng;
 use tokio::sync::oneshot;
 
+use crate::client_tasks;
 use crate::metrics::{Metrics, TxnKind, TxnOutcome};
 use crate::router::{Router, timing};
 pub use drive::Finish;
@@ -122,7 +123,7 @@ impl<R: Router + 'static> Transactions<R> {
         if let Some(running) = self.begin() {
             let mut driver = Driver::new(coordinator, started + timeout);
             // The task continues after the client has disconnected or has received the outcome.
-            tokio::task::spawn_local(timing::scope(async move {
+            client_tasks::spawn(timing::scope(async move {
                 let State { runner, contention, metrics, .. } = &*running.0;
                 let driving = runner.drive(&mut driver, Finish::InBackground, |coordinator, answer, now| {
                     let attempts = coordinator.attempts();

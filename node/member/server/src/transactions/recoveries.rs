@@ -7,6 +7,7 @@ use annulus_core::txn::Recoveries;
 use tokio::sync::mpsc;
 
 use super::{Finish, Transactions};
+use crate::client_tasks;
 use crate::router::Router;
 use crate::runtime::Found;
 
@@ -20,7 +21,7 @@ pub async fn recover_abandoned<R: Router + 'static>(
         for (group, pointer) in batch {
             let Some(partition) = recoveries.borrow_mut().begin(group, &pointer.id) else { continue };
             let (transactions, recoveries) = (transactions.clone(), Rc::clone(&recoveries));
-            tokio::task::spawn_local(async move {
+            client_tasks::spawn(async move {
                 let id = pointer.id.clone();
                 let timeout = Recoveries::timeout(transactions.write_time());
                 transactions.recover(pointer, partition, timeout, Finish::InBackground).await;

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::call::{Call, success};
 use super::errors;
+use crate::client_tasks;
 use crate::http::state::etcd_quotas::Share;
 use crate::router::Router;
 
@@ -79,7 +80,7 @@ impl<R: Router> Reader<R> {
     /// Returns the response, and starts a task that reads its parts. An error aborts the body.
     pub(super) fn stream(mut self, parts: Parts) -> Response {
         let (format, (sender, mut receiver)) = (self.call.format, mpsc::channel(QUEUED_PIECES));
-        tokio::task::spawn_local(async move {
+        client_tasks::spawn(async move {
             let share = Arc::default();
             let hold = |bytes| Bytes::from_owner(Part { bytes, _share: Arc::clone(&share) });
             let result = tokio::select! {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::call::Call;
+use crate::client_tasks;
 use crate::router::Router;
 
 /// The sending side of a stream. Only one part is unsent at a time, and the caller counts the memory of a large one.
@@ -50,7 +51,7 @@ where
     let responses = Responses { sink: sink.clone(), check_access: Box::new(move || checked.check_access()) };
     // Boxed, because the task would otherwise store it twice.
     let producing = Box::pin(produce(responses));
-    tokio::task::spawn_local(async move {
+    client_tasks::spawn(async move {
         let result = tokio::select! {
             biased;
             () = sink.closed() => return,

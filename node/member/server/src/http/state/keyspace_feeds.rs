@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::resources::Resources;
+use crate::client_tasks;
 use crate::router::Router;
 use crate::runtime::Clock;
 
@@ -63,7 +64,7 @@ impl Feeds {
         let shared = Rc::new(SharedFeed { feed, streams: RefCell::default(), clock, patience, member });
         feeds.retain(|_, feed| feed.strong_count() > 0);
         feeds.insert(key, Rc::downgrade(&shared));
-        tokio::task::spawn_local(Rc::clone(&shared).poll(Rc::clone(router), Arc::clone(resources)));
+        client_tasks::spawn(Rc::clone(&shared).poll(Rc::clone(router), Arc::clone(resources)));
         shared
     }
 }

@@ -11,9 +11,9 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::Consistency;
 use annulus_core::partition::lock::Name;
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 use tokio::time::Instant;
 
+use crate::client_tasks;
 use crate::http::protocol::deadline::time_left;
 use crate::router::Router;
 
@@ -50,7 +50,7 @@ impl Lookups {
             Entry::Vacant(place) => {
                 place.insert(Lookup { deadline, writes: vec![sender] });
                 // This task runs after all tasks that are ready now, so their writes share the lookup.
-                spawn_local(self.clone().send(Rc::clone(router), group, lock.clone()));
+                client_tasks::spawn(self.clone().send(Rc::clone(router), group, lock.clone()));
             }
         }
         match reply.await {

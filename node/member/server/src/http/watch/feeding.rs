@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::client_tasks;
 use crate::http::state::bookmarks;
 use crate::http::state::resources::Resources;
 use crate::http::state::watch_hub::{FeedState, SharedFeed, send};
@@ -49,7 +50,7 @@ pub(super) fn feed<R: Router>(router: &Rc<R>, resources: &Arc<Resources>, map: &
     let mut active = resources.watches.active.lock().unwrap_or_else(PoisonError::into_inner);
     Arc::clone(active.get_or_insert_with(|| {
         let shared = Arc::new(SharedFeed::new(map, router.status().id, resources.limits.watches.recent_bytes));
-        tokio::task::spawn_local(run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
+        client_tasks::spawn(run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
         shared
     }))
 }

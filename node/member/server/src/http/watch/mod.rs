@@ -33,6 +33,7 @@ use self::session::Session;
 use super::admission::caller::Caller;
 use super::admission::gate::Gate;
 use super::state::edge::Edge;
+use crate::client_tasks;
 use crate::router::Router;
 
 /// Starts a watch.
@@ -61,7 +62,7 @@ pub(super) async fn handle<R: Router>(
     let feed = feeding::feed(&edge.router, &edge.resources, &map);
     let last_id = event_stream::requested_id(parts).into();
     let session = Session::new(edge, feed, access, start, last_id, request.progress, sink);
-    tokio::task::spawn_local(session.run(edge.shutdown(), place));
+    client_tasks::spawn(session.run(edge.shutdown(), place));
     if let Some(socket) = socket {
         connection.replace_place(socket);
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::operations::{Outcome, Queue, delete, if_created_at, lease_or_new, put, read, run, watch_after};
+use crate::client_tasks;
 use crate::http::etcd::call::{Call, Place};
 use crate::http::etcd::requests::Requests;
 use crate::router::Router;
@@ -55,7 +56,7 @@ impl<R: Router> Candidate<R> {
     /// the client has disconnected.
     pub(super) async fn compete(self, value: Option<Bytes>, requests: Requests) -> Result<Won, Status> {
         let (mut sender, receiver) = oneshot::channel();
-        tokio::task::spawn_local(async move {
+        client_tasks::spawn(async move {
             let result = self.run(value, requests, &mut sender).await;
             drop(sender.send(result));
         });
