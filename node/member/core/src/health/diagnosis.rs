@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use crate::bugs::{Bug, planted, tunable};
-use crate::health::evidence::{Evidence, FACTOR, SLOW_READ, is_majority};
-use crate::health::vitals::{Cause, Fault};
+use crate::health::evidence::{Evidence, SLOW_READ, is_majority};
+use crate::health::vitals::{Cause, FACTOR, Fault};
 use crate::time::Instant;
 
 /// Time for which a member must be slow. If all members become slow together, their vitals show that before.

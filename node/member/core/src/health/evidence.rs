@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use crate::bugs::{Bug, planted};
 use crate::health::meter::Sample;
-use crate::health::vitals::{Cause, Measurements, Vitals};
+use crate::health::vitals::{Cause, FACTOR, Measurements, Vitals};
 
-/// A member is slow if it needs this multiple of the time of the others.
-pub(super) const FACTOR: u32 = 4;
 pub(super) const SLOW_READ: Duration = Duration::from_millis(40);
 /// Rate from which reads can overload a healthy disk. Small cloud volumes allow 100 operations per second.
 const BUSY_READS_PER_SECOND: u32 = 80;
@@ -41,22 +39,29 @@ impl Evidence<'_> {
 
     /// Returns for each member with a measurement whether it needs at most `limit`.
     pub(super) fn compare(&self, cause: Cause, limit: Duration) -> impl Iterator<Item = bool> {
-        self.others.iter().filter_map(move |Vitals { measurements: other, fault, .. }| {
-            let has_same_cause = fault.is_some_and(|fault| fault.cause == cause);
-            let computes_as_much = other.cpu_used >= self.own.cpu_used * if has_same_cause { 150 } else { 80 } / 100;
-            let reads_as_much = other.reads_per_second >= self.own.reads_per_second / 5 * 4;
-            Some(match cause {
-                _ if planted(Bug::SlowWithoutComparison) => true,
-                Cause::StarvedCpu => other.cpu_wait <= limit && computes_as_much,
-                // A round can wait for a thread that waits for the disk.
-                Cause::SlowRounds if self.own.disk_time() > self.own.round / 2 => false,
-                Cause::SlowRounds => other.round <= limit && !has_same_cause,
-                _ if self.may_be_caused_by_many_reads(cause) && !reads_as_much => false,
-                // The unfinished work can be a sync, which takes longer than a read.
-                Cause::SlowReads => other.read?.max(other.unfinished / FACTOR) <= limit && !has_same_cause,
-                _ if other.sync.is_none() && other.longest > limit => false,
-                _ => other.sync?.max(other.unfinished) <= limit,
-            })
+        self.others.iter().filter_map(move |other| {
+            planted(Bug::SlowWithoutComparison).then_some(true).or(self.is_faster(other, cause, limit))
+        })
+    }
+
+    fn is_faster(&self, vitals: &Vitals, cause: Cause, limit: Duration) -> Option<bool> {
+        let (own, other) = (self.own, vitals.measurements);
+        let has_same_cause = vitals.fault.is_some_and(|fault| fault.cause == cause);
+        let computes_as_much = other.cpu_used >= own.cpu_used * if has_same_cause { 150 } else { 80 } / 100;
+        let is_disk_comparable =
+            !self.may_be_caused_by_many_reads(cause) || other.reads_per_second >= own.reads_per_second / 5 * 4;
+        Some(match cause {
+            Cause::StarvedCpu | Cause::Pauses => other.cpu_wait <= limit && computes_as_much,
+            // A round can wait for a thread that waits for the disk.
+            Cause::SlowRounds => own.disk_time() <= own.round / 2 && other.round <= limit && !has_same_cause,
+            // The unfinished work can be a sync, which takes longer than a read.
+            Cause::SlowReads => {
+                is_disk_comparable && other.read?.max(other.unfinished / FACTOR) <= limit && !has_same_cause
+            }
+            Cause::SlowDisk | Cause::HungDisk => {
+                let sync = other.sync.or((other.longest > limit).then_some(other.longest));
+                is_disk_comparable && sync?.max(other.unfinished) <= limit
+            }
         })
     }
 
@@ -69,7 +74,7 @@ impl Evidence<'_> {
     pub(super) fn hangs_alone(&self) -> bool {
         is_majority(self.others.iter().filter_map(|Vitals { measurements: other, .. }| {
             let age = self.own.unfinished;
-            let is_faster = other.disk_time().max(other.longest) <= age / FACTOR && !other.could_take(age);
+            let is_faster = other.is_much_faster_than(age) && other.longest <= age / FACTOR;
             let is_idle = other.sync.is_none() && is_faster;
             (!is_idle).then_some(is_faster)
         }))

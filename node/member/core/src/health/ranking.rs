@@ -6,8 +6,7 @@ use std::time::Duration;
 use annulus_types::id::{GroupId, MemberId};
 
 use crate::bugs::{Bug, planted};
-use crate::health::evidence::FACTOR;
-use crate::health::vitals::{Cause, Fault, Measurements, Vitals};
+use crate::health::vitals::{Cause, Fault, Vitals};
 use crate::map::Map;
 
 /// Longest expected time to store a vote or an entry.
@@ -110,8 +109,7 @@ impl Ranking {
 /// Whether no majority of a group is much faster than a hung disk. Ranks are not enough: of disks that hang together, one is found first.
 fn is_stalled(running: &[&Vitals], voters: usize) -> bool {
     let age = running.iter().filter(|it| it.is_hung()).map(|it| it.measurements.unfinished).max();
-    let is_faster = |it: Measurements, age: Duration| it.disk_time() <= age / FACTOR && !it.could_take(age);
-    let faster = |age| running.iter().filter(|it| !it.is_hung() && is_faster(it.measurements, age)).count();
+    let faster = |age| running.iter().filter(|it| !it.is_hung() && it.measurements.is_much_faster_than(age)).count();
     age.is_some_and(|age| faster(age) <= voters / 2) && !planted(Bug::NeededMemberLeaves)
 }
 

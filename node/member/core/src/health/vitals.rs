@@ -8,6 +8,8 @@ use crate::codec::{Codec, Reader, Result, Writer, encodings};
 
 /// The format level from which members send vitals and relay frames.
 pub const HEALTH_LEVEL: u16 = 16;
+/// A member is slow if it needs this multiple of the time of the others.
+pub(super) const FACTOR: u32 = 4;
 /// A leadership gains little from moving to a disk with slower syncs than this.
 const VERY_SLOW_SYNC: Duration = Duration::from_millis(500);
 /// Some work counts as one operation, but has several syncs and waits for those of other lanes.
@@ -76,9 +78,11 @@ impl Vitals {
 }
 
 impl Measurements {
-    /// Whether work of this age on another disk could be just a series of syncs like those of this one.
-    pub(super) fn could_take(self, age: Duration) -> bool {
-        self.sync.unwrap_or(self.longest) > VERY_SLOW_SYNC.max(age / MAX_SYNCS_IN_SERIES)
+    /// Whether this disk is much faster than one whose unfinished work has this age. A very slow disk is not, if a series of its
+    /// own syncs would take as long.
+    pub(super) fn is_much_faster_than(self, age: Duration) -> bool {
+        let sync = self.sync.unwrap_or(self.longest);
+        self.disk_time() <= age / FACTOR && sync <= VERY_SLOW_SYNC.max(age / MAX_SYNCS_IN_SERIES)
     }
 
     /// Returns the time of a usual sync, or of the unfinished work if that is longer.
