@@ -1,13 +1,19 @@
-"""Requests at a fixed rate, through a load balancer that probes the members."""
+"""Requests at a fixed rate through a load balancer that probes the members, and more requests than a store can serve."""
 
+import asyncio
 import itertools
+import json
+import re
+import resource
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
-from slow_store import Member, RequestError
+from slow_store import CLIENT_PORT, Member, RequestError
 
 PROBE_INTERVAL_S = 0.5
 
@@ -50,6 +56,33 @@ def run_load(members: list[Member], request: Callable[[Member, int], object], se
         for finished in probes:
             finished.result()
         return [result.result() for result in sent]
+
+
+def overload(members: list[Member], request: Callable[[int], tuple[str, object]], clients: int, seconds: int) -> Counter[int]:
+    """Each client repeats the request for its number without a pause. Returns the number of responses with each status."""
+    statuses: Counter[int] = Counter()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+
+    async def repeat(number: int) -> None:
+        line, content = request(number)
+        body = "" if content is None else json.dumps(content)
+        while True:
+            with suppress(OSError, EOFError):
+                reader, writer = await asyncio.open_connection(members[number % len(members)].ip, CLIENT_PORT)
+                with closing(writer):
+                    while True:
+                        writer.write(f"{line} HTTP/1.1\r\nhost: store\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
+                        head = await reader.readuntil(b"\r\n\r\n")
+                        length = re.search(rb"content-length: (\d+)", head)
+                        await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
+                        statuses[int(head.split()[1])] += 1
+
+    async def run() -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.gather(*map(repeat, range(clients))), seconds)
+
+    asyncio.run(run())
+    return statuses
 
 
 def after(seconds: float, results: list[Result]) -> list[Result]:

@@ -382,7 +382,7 @@ impl LaneThreads {
 
     /// Finishes a round and returns its output. Also used for the first round, which has no inputs.
     pub fn end_round(&mut self, now: Instant) -> Result<Output, Error> {
-        let mut output = self.flow.take_output(now, &mut self.lane)?;
+        let mut output = self.flow.take_output(now, &|| now, &mut self.lane)?;
         output.replies.append(&mut self.direct_replies);
         if self.lane.sends_snapshots_in(now).is_some() {
             output.sends.extend(self.lane.send_snapshots(now)?);

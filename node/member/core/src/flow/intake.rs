@@ -219,7 +219,7 @@ impl<R: Copy> Intake<R> {
     ) -> bool {
         // The lane rejects these writes itself, and names the reason.
         let Some(replica) = lane.replica(group).filter(|replica| replica.leads() && !disk.is_full) else { return true };
-        if disk.pauses_writes || self.waits_for_checkpoint(disk) {
+        if disk.pauses_writes || replica.is_out_of_time() || self.waits_for_checkpoint(disk) {
             return false;
         }
         let Budgets { proposed, unapplied, .. } = self.budgets;

@@ -33,7 +33,7 @@ use crate::flow::checkpoints::{Checkpoints, DiskLoad};
 use crate::flow::intake::Intake;
 use crate::lane::{DiskState, Durable, GroupWrite, Input, Lane, Operation, Output, Refusal, Reply};
 use crate::message::PeerMessage;
-use crate::replica::Error;
+use crate::replica::{Error, Stopwatch};
 use crate::time::Instant;
 
 pub use budgets::Budgets;
@@ -160,9 +160,14 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
     }
 
     /// Like [`Lane::take_output`], but applies backpressure first, and counts the writes.
-    pub fn take_output(&mut self, now: Instant, lane: &mut Lane<D::State>) -> Result<Output, Error> {
+    pub fn take_output(
+        &mut self,
+        now: Instant,
+        stopwatch: Stopwatch,
+        lane: &mut Lane<D::State>,
+    ) -> Result<Output, Error> {
         self.checkpoints.apply_backpressure(lane);
-        let output = lane.take_output(now)?;
+        let output = lane.take_output(now, stopwatch)?;
         if let Some(writes) = &output.writes {
             let bytes = payload::of_round(writes);
             self.intake.count_round(writes.round(), bytes);
@@ -177,11 +182,11 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
         self.checkpoints.update_due(now, lane.state());
     }
 
-    /// Whether another round would process a waiting input or a committed entry. Call this after each round, and after a checkpoint has
+    /// Whether another round would process a waiting input, entry or read. Call this after each round, and after a checkpoint has
     /// begun.
     pub fn needs_round(&self, lane: &Lane<D::State>) -> bool {
         let has_input = self.intake.has_waiting() && self.takes_inputs();
-        has_input && self.intake.can_release(lane, self.checkpoints.disk_load(lane.state())) || lane.can_apply()
+        has_input && self.intake.can_release(lane, self.checkpoints.disk_load(lane.state())) || lane.can_continue()
     }
 
     /// Whether [`Self::begin_checkpoint`] must be called, as of the last round.

@@ -93,7 +93,7 @@ impl Store {
         for admission in self.flow.take_expired(self.now).into_iter().chain(input(self)) {
             self.execute(admission);
         }
-        self.unsynced.extend(self.flow.take_output(self.now, &mut self.lane).unwrap().writes);
+        self.unsynced.extend(self.flow.take_output(self.now, &|| self.now, &mut self.lane).unwrap().writes);
         self.flow.end_round(self.now, &mut self.lane);
         self.flow.check(&self.lane, 0);
         if self.flow.needs_round(&self.lane) {

@@ -13,18 +13,19 @@ impl<S: State> Lane<S> {
         self.overlay_limit = bytes.max(1);
     }
 
-    /// Whether another round would apply entries, even without an input. Call this after each round, and after a checkpoint has begun.
-    pub fn can_apply(&self) -> bool {
-        self.has_backlog && self.replicas().any(|replica| replica.can_apply(&self.state, self.overlay_limit))
+    /// Whether another round would apply entries or serve reads, even without an input. Call this after each round, and after a
+    /// checkpoint has begun.
+    pub fn can_continue(&self) -> bool {
+        self.has_work_left && self.replicas().any(|replica| replica.can_continue(&self.state, self.overlay_limit))
     }
 
-    /// Adds the replicas with a backlog to the round. Their order rotates with each tick, because the overlay may have room for only some of them.
+    /// Adds the replicas with work left to the round. Their order rotates with each tick, because the overlay may have room for only some of them.
     pub(super) fn continue_backlogs(&mut self) {
         self.round.overlay_limit = self.overlay_limit;
-        if !self.has_backlog {
+        if !self.has_work_left {
             return;
         }
-        let mut groups: Vec<GroupId> = self.replicas().filter(|it| it.has_backlog()).map(Replica::group).collect();
+        let mut groups: Vec<GroupId> = self.replicas().filter(|it| it.has_work_left()).map(Replica::group).collect();
         let first = self.ticks as usize % groups.len().max(1);
         groups.rotate_left(first);
         groups.into_iter().for_each(|group| self.mark(group));

@@ -46,7 +46,9 @@ use crate::map::level::MemberLevels;
 use crate::map::report::REPORT_EVERY;
 use crate::message::{Body, PeerMessage};
 use crate::partition::{keyspace, txn};
-use crate::replica::{Caller, Context, Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings};
+use crate::replica::{
+    Caller, Context, Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings, Stopwatch,
+};
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
@@ -125,8 +127,8 @@ pub struct Lane<S> {
     pressure: Pressure,
     /// See [`Self::limit_overlay`].
     overlay_limit: usize,
-    /// Whether committed entries of a replica wait for room in the overlay, as of the last round.
-    has_backlog: bool,
+    /// Whether the last round has left committed entries or confirmed reads for a later one.
+    has_work_left: bool,
     /// Snapshot chunks that wait for the pressure to fall.
     waiting_chunks: WaitingChunks,
     disk: (DiskState, u64),
@@ -190,7 +192,7 @@ impl<S: State> Lane<S> {
             in_flight: VecDeque::new(),
             pressure: Pressure::None,
             overlay_limit: usize::MAX,
-            has_backlog: false,
+            has_work_left: false,
             waiting_chunks: WaitingChunks::default(),
             disk: (DiskState::default(), u64::MAX),
             disk_bytes: None,
@@ -533,7 +535,7 @@ impl<S: State> Lane<S> {
     }
 
     /// Ends the round and returns the effects of all inputs since the previous round.
-    pub fn take_output(&mut self, now: Instant) -> Result<Output, Error> {
+    pub fn take_output(&mut self, now: Instant, stopwatch: Stopwatch) -> Result<Output, Error> {
         let number = self.number + 1;
         while self.pressure < Pressure::HoldSnapshots
             && let Some((from, message)) = self.waiting_chunks.pop()
@@ -550,7 +552,11 @@ impl<S: State> Lane<S> {
                 if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut)
                     && self.mode != Mode::Paused
                 {
-                    replica.drain(&mut Context { now, state: &mut self.state, round: &mut self.round }, number)?;
+                    replica.drain(
+                        &mut Context { now, state: &mut self.state, round: &mut self.round },
+                        number,
+                        stopwatch,
+                    )?;
                     self.schedule.has_inspections |= replica.has_inspection();
                 }
             }
@@ -581,9 +587,9 @@ impl<S: State> Lane<S> {
             has_stored_entries_due: _,
             is_disk_behind: _,
             overlay_limit: _,
-            has_backlog,
+            has_work_left,
         } = std::mem::take(&mut self.round);
-        (self.round.pace, self.has_backlog) = (pace, has_backlog);
+        (self.round.pace, self.has_work_left) = (pace, has_work_left);
         self.watches.limit_histories(recorded, &mut self.replicas);
         self.next_chunk = snapshots.then_some(Purpose::Repair).or(self.next_chunk);
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();

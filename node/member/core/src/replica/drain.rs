@@ -11,6 +11,7 @@ use crate::replica::checks::repair;
 use crate::replica::error::Error;
 use crate::replica::records::machine::Applied;
 use crate::replica::round::{Context, LeaderChange};
+use crate::replica::slice::{Slice, Stopwatch};
 use crate::replica::waiting::Waiting;
 use crate::replica::write::{GroupWrite, Installed};
 
@@ -18,7 +19,7 @@ impl Replica {
     /// Whether `drain` has something to do.
     pub fn has_ready(&self) -> bool {
         self.node.has_ready()
-            || self.has_backlog()
+            || self.has_work_left()
             || self.incoming_snapshot.has_staged()
             || self.requests.has_ready()
             || self.map_leader.commands_waiting() > 0
@@ -26,7 +27,8 @@ impl Replica {
     }
 
     /// Adds all pending writes, messages and replies to round `number`.
-    pub fn drain(&mut self, cx: &mut Context, number: u64) -> Result<(), Error> {
+    pub fn drain(&mut self, cx: &mut Context, number: u64, stopwatch: Stopwatch) -> Result<(), Error> {
+        let (mut applying, mut reading) = (Slice::new(stopwatch), Slice::new(stopwatch));
         let mut write = GroupWrite { staged: self.incoming_snapshot.take_staged(), ..GroupWrite::new(self.group()) };
         let mut written = !write.staged.is_empty();
         let (mut last_ready, first_send) = (None, cx.round.sends.len());
@@ -44,17 +46,18 @@ impl Replica {
                 self.collect_messages(cx, &mut ready, written.then_some(&write));
                 self.records.add_committed(&ready);
                 self.node.advance(ready);
-                self.apply(cx)?;
+                self.apply(cx, &mut applying)?;
             }
             // The backlog comes after the `Ready`, because that can have a snapshot which replaces it.
-            self.apply(cx)?;
+            self.apply(cx, &mut applying)?;
             self.stop_if_damaged(cx);
-            self.continue_work(cx)?;
+            self.continue_work(cx, &mut reading)?;
             if !self.node.has_ready() && !self.records.must_stop() {
                 break;
             }
         }
         self.records.end_round(cx, &self.node, first_send);
+        cx.round.has_work_left |= self.has_work_left();
         if self.records.has_backlog_for(cx.now, self.node.tick_interval()) {
             // The leader would have given up the transfer by the time that this replica could accept it.
             self.election.forget_pending_transfer();
@@ -65,7 +68,7 @@ impl Replica {
     }
 
     /// Lets each part continue the work that has waited for entries to be applied.
-    fn continue_work(&mut self, cx: &mut Context) -> Result<(), Error> {
+    fn continue_work(&mut self, cx: &mut Context, reading: &mut Slice) -> Result<(), Error> {
         let Self { node, records, leadership, .. } = self;
         self.election.accept_pending_transfer(node, records);
         if node.leads() {
@@ -80,7 +83,7 @@ impl Replica {
         if let Some(Waiting { caller, content: position }) = self.map_leader.advance(cx, node, records, leadership) {
             self.requests.wait_for_entry(cx.now, caller, position);
         }
-        let resumed = self.resume_requests(cx);
+        let resumed = self.resume_requests(cx, reading);
         self.records.unless_damaged(resumed, cx.state)?;
         self.requests.propose_finish_steps(cx, &mut self.node, &self.records);
         Ok(())
@@ -171,10 +174,10 @@ impl Replica {
         }
     }
 
-    /// Applies the entries that this round has room for.
-    fn apply(&mut self, cx: &mut Context) -> Result<(), Error> {
+    /// Applies the entries that this round has room and time for.
+    fn apply(&mut self, cx: &mut Context, slice: &mut Slice) -> Result<(), Error> {
         let first_index = self.node.applied().index;
-        while self.records.can_apply_in_round(cx, &self.node) {
+        while self.records.can_apply_in_round(cx, &self.node) && self.records.has_time(slice) {
             let applied = self.apply_next(cx);
             self.records.unless_damaged(applied, cx.state)?;
         }

@@ -39,6 +39,7 @@ mod requests;
 mod round;
 mod serve;
 mod settings;
+mod slice;
 mod snapshots;
 mod status;
 mod waiting;
@@ -77,6 +78,7 @@ pub use records::damage::Damage;
 pub use recover::{GroupRecord, Recovering};
 pub use round::{Context, LeaderChange, Round};
 pub use settings::{Life, Settings};
+pub use slice::Stopwatch;
 pub use waiting::Caller;
 pub use write::{GroupWrite, Installed, Rebased, Staged};
 

@@ -49,8 +49,8 @@ pub struct Round {
     pub(crate) is_disk_behind: bool,
     /// Size of the overlay from which entries wait in a backlog (see `records::backlog`).
     pub(crate) overlay_limit: usize,
-    /// Whether a replica has ended the round with a backlog.
-    pub(crate) has_backlog: bool,
+    /// Whether a replica has left entries or reads for a later round.
+    pub(crate) has_work_left: bool,
 }
 
 impl Round {

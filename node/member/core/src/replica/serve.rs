@@ -13,6 +13,7 @@ use crate::replica::requests::admission::{self, Admission};
 use crate::replica::requests::reader::Reader;
 use crate::replica::requests::txns::finish_queue::may_wait;
 use crate::replica::round::{Context, Round};
+use crate::replica::slice::Slice;
 use crate::replica::waiting::{Caller, Waiting};
 use crate::request::{Operation, Refusal, Reply};
 use crate::state::State;
@@ -158,12 +159,12 @@ impl Replica {
     }
 
     /// Continues the waiting requests. After an error, each one still waits or has its reply.
-    pub(super) fn resume_requests(&mut self, cx: &mut Context) -> Result<(), Error> {
+    pub(super) fn resume_requests(&mut self, cx: &mut Context, reading: &mut Slice) -> Result<(), Error> {
         if self.records.must_stop() {
             return Ok(());
         }
         if self.leads() {
-            self.serve_confirmed_reads(cx)?;
+            self.serve_confirmed_reads(cx, reading)?;
         } else {
             self.requests.reject_as_follower(&self.node, cx.round);
         }
@@ -181,8 +182,8 @@ impl Replica {
         Ok(())
     }
 
-    fn serve_confirmed_reads(&mut self, cx: &mut Context) -> Result<(), Error> {
-        for Waiting { caller, content: operation } in self.requests.advance_reads(&mut self.node) {
+    fn serve_confirmed_reads(&mut self, cx: &mut Context, slice: &mut Slice) -> Result<(), Error> {
+        while let Some(Waiting { caller, content: operation }) = self.requests.next_read(&mut self.node, slice) {
             if let Some(resource) = self.requests.txns_mut().blocker_of(&self.node, &self.records, caller, &operation) {
                 self.requests.txns_mut().block(caller, operation, resource, cx.round);
                 continue;

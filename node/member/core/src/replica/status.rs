@@ -208,9 +208,19 @@ impl Replica {
         self.records.backlog_bytes(&self.node)
     }
 
-    /// Whether there is a next entry, and the overlay has room for it.
-    pub(crate) fn can_apply(&self, state: &dyn State, overlay_limit: usize) -> bool {
-        self.records.can_apply(&self.node, state, overlay_limit)
+    /// Whether the last round had no time for some committed entries.
+    pub(crate) fn is_out_of_time(&self) -> bool {
+        self.records.is_out_of_time(&self.node)
+    }
+
+    /// Whether the last round has left committed entries or confirmed reads for a later one.
+    pub(crate) fn has_work_left(&self) -> bool {
+        self.has_backlog() || self.requests.has_ready_read(&self.node)
+    }
+
+    /// Whether another round would do some of that work.
+    pub(crate) fn can_continue(&self, state: &dyn State, overlay_limit: usize) -> bool {
+        self.records.can_apply(&self.node, state, overlay_limit) || self.requests.has_ready_read(&self.node)
     }
 
     /// Returns the number of pending requests.

@@ -256,7 +256,7 @@ impl Victim {
     }
 
     fn end_round(&mut self) -> Result<(), Error> {
-        let output = self.lane.take_output(self.now)?;
+        let output = self.lane.take_output(self.now, &|| self.now)?;
         self.lane.send_snapshots(self.now)?;
         self.waiting.extend(output.writes);
         self.lane.check()?;

@@ -94,7 +94,7 @@ impl Rounds {
         if self.timer.is_tick_due(now) {
             self.tick(now)?;
         }
-        let output = self.flow.take_output(now, &mut self.lane)?;
+        let output = self.flow.take_output(now, &|| self.timer.now(), &mut self.lane)?;
         self.dispatch(now, output);
         for inspection in self.lane.take_inspections(now)? {
             self.disk.inspect(inspection);

@@ -1,4 +1,4 @@
-//! Delays committed entries, so that they are applied only as fast as the lane's memory allows.
+//! Delays committed entries, so that they are applied only as fast as the lane's memory and time allow.
 //!
 //! The memory budgets count the size of entries. But some small entries change much: a delete of a range, an expiry, a put that
 //! keeps its value, or a write whose old value a moment saves. A replica that catches up can get thousands of them at once.
@@ -8,12 +8,13 @@
 //! | the replica | applies its next entry |
 //! | --- | --- |
 //! | has just applied an entry that expanded | in a later round, when the overlay is below its limit |
+//! | has keyspaces, and has used up its time slice | in a later round; new writes wait until then |
 //! | has keyspaces or moments | when the overlay is below twice its limit |
 //! | otherwise | at once |
 //!
 //! # Invariants
 //!
-//! - A backlog waits only for the checkpoints of its own lane.
+//! - A backlog waits only for the rounds and checkpoints of its own lane.
 //! - A leader's messages report no commit of its backlog, so no follower applies an entry before its leader.
 //! - A follower with a backlog does not campaign. If the backlog lasts, it also declines the leadership, and watches use other replicas.
 
@@ -40,6 +41,8 @@ pub(super) struct Backlog {
     /// Whether the last applied entry has expanded.
     has_expanded: bool,
     has_expanded_in_round: bool,
+    /// Whether the next entry was left for a later round, because the slice had ended.
+    pub(super) is_out_of_time: bool,
 }
 
 impl Backlog {

@@ -25,6 +25,7 @@ use crate::replica::records::damage::Damage;
 use crate::replica::records::machine::{Applied, Machine};
 use crate::replica::recover::GroupRecord;
 use crate::replica::round::Context;
+use crate::replica::slice::Slice;
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
@@ -310,6 +311,17 @@ impl Records {
         !self.backlog.waits_for_next_round() && self.can_apply(node, cx.state, cx.round.overlay_limit)
     }
 
+    /// Whether the slice has time for another entry. Only in a keyspace can a small entry read without a limit.
+    pub(super) fn has_time(&mut self, slice: &mut Slice) -> bool {
+        self.backlog.is_out_of_time = self.partition().is_some_and(Partition::has_keyspaces) && !slice.admits();
+        !self.backlog.is_out_of_time
+    }
+
+    /// Whether the last round had no time for some entries.
+    pub fn is_out_of_time(&self, node: &Node) -> bool {
+        self.backlog.is_out_of_time && self.has_backlog(node)
+    }
+
     /// Applies the first entry of the backlog to the state machine.
     pub fn apply_next(&mut self, cx: &mut Context, node: &mut Node) -> Result<AppliedEntry, Error> {
         let entry = node.log().at(node.applied().index + 1).expect("the log has all unapplied entries");
@@ -333,7 +345,6 @@ impl Records {
         let has_backlog = self.has_backlog(node);
         self.backlog.end_round(cx.now, has_backlog);
         if has_backlog {
-            cx.round.has_backlog = true;
             backlog::hide_from_followers(&mut cx.round.sends[first_send..], node.applied().index);
         }
     }

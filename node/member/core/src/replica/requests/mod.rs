@@ -39,6 +39,7 @@ use crate::replica::requests::txns::Transactions;
 use crate::replica::requests::txns::finish_queue::Share;
 use crate::replica::requests::write_pause::WritePause;
 use crate::replica::round::{Context, Round};
+use crate::replica::slice::Slice;
 use crate::replica::waiting::{Caller, WaitList, Waiting};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 use crate::state::State;
@@ -160,10 +161,15 @@ impl Requests {
         }
     }
 
-    /// Submits waiting reads to Raft, and removes those that can be served.
-    pub fn advance_reads(&mut self, node: &mut Node) -> Vec<Waiting<Operation>> {
+    /// Submits the new reads to Raft. Removes the next read that is ready, if the slice has time for it.
+    pub(super) fn next_read(&mut self, node: &mut Node, slice: &mut Slice) -> Option<Waiting<Operation>> {
         self.reads.submit(node);
-        self.reads.take_ready(node.applied().index)
+        (self.has_ready_read(node) && slice.admits()).then(|| self.reads.pop_confirmed())?
+    }
+
+    /// Whether a confirmed read waits only for its turn.
+    pub fn has_ready_read(&self, node: &Node) -> bool {
+        self.reads.has_ready(node.applied().index)
     }
 
     /// Prepares the new leader of a partition for the clients of the previous one.

@@ -16,7 +16,7 @@ pub struct Reads {
     waiting: WaitList<Operation>,
     /// Submitted batches, by batch number.
     submitted: VecDeque<(u64, WaitList<Operation>)>,
-    /// Confirmed batches, each with its read index.
+    /// Confirmed batches, each with its read index. None is empty.
     confirmed: VecDeque<(u64, WaitList<Operation>)>,
     numbers: u64,
 }
@@ -51,17 +51,20 @@ impl Reads {
     pub fn confirm(&mut self, context: &[u8], index: u64) {
         let Ok(number) = context.try_into().map(u64::from_be_bytes) else { return };
         while let Some((_, reads)) = self.submitted.pop_front_if(|(submitted, _)| *submitted <= number) {
-            self.confirmed.push_back((index, reads));
+            self.confirmed.extend((!reads.is_empty()).then_some((index, reads)));
         }
     }
 
-    /// Removes the confirmed reads whose read index is applied.
-    pub fn take_ready(&mut self, applied: u64) -> Vec<Waiting<Operation>> {
-        let mut ready = Vec::new();
-        while let Some((_, reads)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
-            ready.extend(reads);
-        }
-        ready
+    /// Whether the read index of the first confirmed read is applied.
+    pub fn has_ready(&self, applied: u64) -> bool {
+        self.confirmed.front().is_some_and(|(index, _)| *index <= applied)
+    }
+
+    /// Removes the first confirmed read.
+    pub fn pop_confirmed(&mut self) -> Option<Waiting<Operation>> {
+        let read = self.confirmed.front_mut()?.1.pop_if(|_| true);
+        self.confirmed.pop_front_if(|(_, reads)| reads.is_empty());
+        read
     }
 
     /// Removes all reads, because the replica no longer leads.
@@ -73,6 +76,8 @@ impl Reads {
     /// Removes the reads whose deadline has passed.
     pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
         let batches = self.submitted.iter_mut().chain(&mut self.confirmed).map(|(_, reads)| reads);
-        std::iter::once(&mut self.waiting).chain(batches).flat_map(|reads| reads.expired(now)).collect()
+        let expired = std::iter::once(&mut self.waiting).chain(batches).flat_map(|reads| reads.expired(now)).collect();
+        self.confirmed.retain(|(_, reads)| !reads.is_empty());
+        expired
     }
 }

@@ -131,12 +131,12 @@ impl World {
     /// Ends a member's round.
     pub fn end_round(&mut self, number: u64) {
         let Some(Member { now, lane: Some(lane), .. }) = self.members.get_mut(&number) else { return };
-        let mut output = lane.take_output(*now).expect("the lane does not fail");
+        let mut output = lane.take_output(*now, &|| *now).expect("the lane does not fail");
         output.sends.extend(lane.send_snapshots(*now).expect("the state can be read"));
         lane.check().expect("the state can be read");
-        let can_apply = lane.can_apply();
+        let can_continue = lane.can_continue();
         self.dispatch(number, output);
-        if can_apply {
+        if can_continue {
             self.end_round(number);
         }
     }
