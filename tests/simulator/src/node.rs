@@ -368,6 +368,7 @@ impl Member {
                 env.work.rounds += 1;
                 self.calls().sensors.reads.end(lane, now);
                 self.calls().sensors.rounds.end(lane, now);
+                self.calls().sensors.busy_rounds.end(lane, now);
                 let output = env.meter.run(|| self.lanes()[lane].round(now))?;
                 env.counters.merge(&self.lanes()[lane].take_counters());
                 if let Some(record) = &mut env.keyspaces {
@@ -418,6 +419,9 @@ impl Member {
         if lane.schedule_round() {
             let read_us = self.slowness.read_us().inspect(|_| self.calls().sensors.reads.begin(number, now));
             self.calls().sensors.rounds.begin(number, now);
+            if matches!(self.slowness, Slowness::BusyRounds(_)) {
+                self.calls().sensors.busy_rounds.begin(number, now);
+            }
             let delay = env.rng.within(10..=80) + read_us.unwrap_or_default() + self.slowness.round_us();
             env.events.after(delay, self.event(NodeEvent::Round { lane: number }));
         }

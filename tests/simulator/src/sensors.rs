@@ -17,6 +17,7 @@ pub(crate) struct Sensors {
     pub(crate) syncs: Work,
     pub(crate) reads: Work,
     pub(crate) rounds: Work,
+    pub(crate) busy_rounds: Work,
     pub(crate) senders_of_vitals: BTreeSet<MemberId>,
     sampled_at: Option<Instant>,
     received_at: BTreeMap<MemberId, Instant>,
@@ -52,11 +53,13 @@ impl Sensors {
     /// Returns the sample of a timer with this interval.
     pub(crate) fn sample(&mut self, now: Instant, interval: Duration) -> Sample {
         let (sync, read) = (self.syncs.unfinished(now), self.reads.unfinished(now));
+        let busy_round = self.busy_rounds.unfinished(now);
         Sample {
             sync: self.syncs.longest.take(),
             device_reads: u32::from(self.reads.longest.is_some()),
             read: self.reads.longest.take(),
-            round: self.rounds.unfinished(now).filter(|_| read.is_none()).unwrap_or_default(),
+            round: self.rounds.unfinished(now).filter(|_| read.or(busy_round).is_none()).unwrap_or_default(),
+            busy_round: busy_round.unwrap_or_default(),
             unfinished: sync.max(read).unwrap_or_default(),
             cpu_wait: self.sampled_at.replace(now).map_or(Duration::ZERO, |before| now.since(before + interval)),
             cpu_used: Duration::ZERO,

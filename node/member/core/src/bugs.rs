@@ -168,6 +168,8 @@ pub enum Bug {
     HungDiskIgnored,
     /// A member with a hung disk also leaves the groups that have no majority without it.
     NeededMemberLeaves,
+    /// The others give a member with long rounds no more time than an idle one.
+    BusyMemberSeemsLost,
     /// A slow member gives up its leaderships although the others are as slow.
     SlowWithoutComparison,
     /// A member gets its leaderships back as soon as its fault has ended.
@@ -181,7 +183,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 66] = [
+pub const ALL: [(&str, Bug); 67] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -243,6 +245,7 @@ pub const ALL: [(&str, Bug); 66] = [
     ("recovery-drops-unapplied", Bug::RecoveryDropsUnapplied),
     ("hung-disk-ignored", Bug::HungDiskIgnored),
     ("needed-member-leaves", Bug::NeededMemberLeaves),
+    ("busy-member-seems-lost", Bug::BusyMemberSeemsLost),
     ("slow-without-comparison", Bug::SlowWithoutComparison),
     ("no-probation", Bug::NoProbation),
     ("no-relay", Bug::NoRelay),

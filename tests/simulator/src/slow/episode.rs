@@ -75,7 +75,7 @@ impl Episode {
         let (first, members) = (members_index(leader), map.members.len());
         let second = (first + 1 + rng.index(members - 1)) % members;
         let mut episode = Self { settled_at: now, checked_until: ENDS_US, ..Self::default() };
-        match rng.below(10) {
+        match rng.below(11) {
             0 => {
                 episode.sync_us = rng.within(100_000..=3_000_000);
                 let times = episode.sync_us / 3..=episode.sync_us;
@@ -100,6 +100,13 @@ impl Episode {
                 episode.add(now, first, Slowness::SlowSyncs(episode.sync_us));
                 episode.loss = Some((second, now + FAILED_SETTLES_US));
                 episode.settled_at += FAILED_SETTLES_US;
+            }
+            5 => {
+                // Either the first member is busy, or all others.
+                let (is_first_busy, slowness) =
+                    (rng.chance(500), Slowness::BusyRounds(rng.within(300_000..=3_000_000)));
+                let busy = (0..members).filter(|member| (*member == first) == is_first_busy);
+                episode.slow.extend(busy.map(|member| (member, slowness)));
             }
             _ => episode.draw_minority(now, [first, second], map, rng),
         }
@@ -152,7 +159,8 @@ impl Episode {
                 Operation::Write(_) => FAST_US + 2 * self.sync_us,
                 _ => return,
             };
-        let is_exempt = self.is_paused(member) || self.loss.is_some_and(|(lost, _)| lost == member);
+        let is_overloaded = self.slow.values().any(|it| matches!(it, Slowness::BusyRounds(_)));
+        let is_exempt = is_overloaded || self.is_paused(member) || self.loss.is_some_and(|(lost, _)| lost == member);
         if is_exempt || started_us < self.settled_at || now >= self.checked_until || timeout_us < limit_us {
             return;
         }

@@ -17,6 +17,8 @@ pub enum Slowness {
     SlowReads(u64),
     /// Added to each round, without a read.
     SlowRounds(u64),
+    /// CPU time of each round. It is load, so no leadership may move.
+    BusyRounds(u64),
     /// The process is paused at the start of each period. Short periods are a starved CPU, and long ones are freezes.
     Paused {
         period: u64,
@@ -53,7 +55,7 @@ impl Slowness {
     }
 
     pub(crate) fn round_us(self) -> u64 {
-        if let Self::SlowRounds(time) = self { time } else { 0 }
+        if let Self::SlowRounds(time) | Self::BusyRounds(time) = self { time } else { 0 }
     }
 
     /// Returns the time for which a round reads from the disk. Rounds usually find their pages in the cache.

@@ -112,6 +112,11 @@ fn a_slow_member_that_leaves_a_group_without_a_majority_is_caught() {
 }
 
 #[test]
+fn an_election_because_of_long_rounds_is_caught() {
+    is_caught(Bug::BusyMemberSeemsLost, Profile::SlowMembers);
+}
+
+#[test]
 fn a_slow_member_that_hands_over_although_all_are_slow_is_caught() {
     is_caught(Bug::SlowWithoutComparison, Profile::SlowMembers);
 }

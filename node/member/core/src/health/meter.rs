@@ -27,6 +27,8 @@ pub struct Sample {
     pub device_reads: u32,
     /// Age of the oldest round that waits for something other than a read or a CPU.
     pub round: Duration,
+    /// Age of the oldest round that uses a CPU or waits for one.
+    pub busy_round: Duration,
     /// Age of the oldest unfinished sync or read.
     pub unfinished: Duration,
     /// Delay of the timer of this sample.
@@ -65,6 +67,7 @@ impl Meter {
         };
         (sample.sync, sample.read) = (sample.sync.map(running), sample.read.map(running));
         (sample.unfinished, sample.round) = (running(sample.unfinished), running(sample.round));
+        sample.busy_round = running(sample.busy_round);
         self.latest.truncate(MEAN_SAMPLES as usize - 1);
         self.latest.push_front(*sample);
         let sum = |of: fn(&Sample) -> Duration| self.latest.iter().map(of).sum::<Duration>();
@@ -80,6 +83,7 @@ impl Meter {
             reads_per_second: u32::try_from(device_reads * 1000 / period.as_millis()).unwrap_or(u32::MAX),
             round: self.rounds.add(now, Some(sample.round)).unwrap_or_default(),
             longest: self.latest.iter().map(|sample| sample.unfinished).max().unwrap_or_default(),
+            busy_round: self.latest.iter().map(|sample| sample.busy_round).max().unwrap_or_default(),
         }
     }
 }

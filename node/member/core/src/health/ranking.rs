@@ -9,10 +9,10 @@ use crate::bugs::{Bug, planted};
 use crate::health::vitals::{Cause, Fault, Vitals};
 use crate::map::Map;
 
-/// Longest expected time to store a vote or an entry.
-const MAX_WRITE_TIME: Duration = Duration::from_secs(10);
+/// Longest expected time to store a vote or an entry, or to send a message.
+const MAX_WAIT: Duration = Duration::from_secs(10);
 /// That time is rounded down to a multiple of this, so that the ranking rarely changes.
-const WRITE_TIME_STEP: Duration = Duration::from_millis(250);
+const WAIT_STEP: Duration = Duration::from_millis(250);
 
 /// The fitness of a member to lead, from the best to the worst. A leader hands over to a follower with a better rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -47,6 +47,8 @@ pub struct Ranking {
     pub vote_times: BTreeMap<MemberId, Duration>,
     /// The time that a write may take in the slowest group. It is zero while each group has a majority with fast disks.
     pub write_time: Duration,
+    /// The time by which the messages of a healthy member may be late, if it has long rounds.
+    pub delays: BTreeMap<MemberId, Duration>,
 }
 
 impl Ranking {
@@ -59,17 +61,19 @@ impl Ranking {
     ) -> Self {
         let ranks = last.map(|(id, vitals)| (id, Rank::of(vitals.fault))).filter(|(_, rank)| *rank != Rank::Healthy);
         let vote_times = recent.map(|(id, vitals)| (id, vote_time(vitals))).filter(|(_, time)| !time.is_zero());
-        let mut ranking = Self { ranks: ranks.collect(), vote_times: vote_times.collect(), ..Self::default() };
+        let running = BTreeMap::from_iter(running);
+        let delays =
+            running.iter().map(|(id, vitals)| (*id, delay(vitals))).filter(|(_, time)| !time.is_zero()).collect();
+        let mut ranking = Self { ranks: ranks.collect(), vote_times: vote_times.collect(), delays, ..Self::default() };
         if ranking == Self::default() {
             return ranking;
         }
-        let running = BTreeMap::from_iter(running);
         for (group, voters) in voters_by_group(map) {
             let mut vitals = Vec::from_iter(voters.iter().filter_map(|id| running.get(id).copied()));
             ranking.stalled.extend(is_stalled(&vitals, voters.len()).then_some(group));
             vitals.sort_by_key(|it| it.measurements.disk_time());
             if let Some(slowest_of_majority) = vitals.get(voters.len() / 2) {
-                ranking.write_time = ranking.write_time.max(write_time(slowest_of_majority.measurements.disk_time()));
+                ranking.write_time = ranking.write_time.max(wait_for_two(slowest_of_majority.measurements.disk_time()));
             }
         }
         ranking
@@ -89,10 +93,15 @@ impl Ranking {
         self.ranks.get(&member).copied().unwrap_or_default()
     }
 
+    /// Returns the time by which the messages of a member may be late.
+    pub fn delay(&self, member: MemberId) -> Duration {
+        self.delays.get(&member).copied().unwrap_or_default()
+    }
+
     /// Returns the time that the slowest of these voters of a group may need.
     pub fn vote_time(&self, group: GroupId, voters: impl Iterator<Item = MemberId>) -> Duration {
         if self.stalled.contains(&group) {
-            return MAX_WRITE_TIME;
+            return MAX_WAIT;
         }
         voters.filter_map(|id| self.vote_times.get(&id).copied()).max().unwrap_or_default()
     }
@@ -115,17 +124,23 @@ fn is_stalled(running: &[&Vitals], voters: usize) -> bool {
 
 fn vote_time(vitals: &Vitals) -> Duration {
     // Only a stalled group waits for a sync that hangs.
-    write_time(if vitals.is_hung() {
+    wait_for_two(if vitals.is_hung() {
         vitals.measurements.sync.unwrap_or_default()
     } else {
         vitals.measurements.disk_time()
     })
 }
 
-/// A record waits for the running sync and for its own. A third sync is the margin.
-fn write_time(sync: Duration) -> Duration {
-    let steps = u32::try_from(3 * sync.as_millis() / WRITE_TIME_STEP.as_millis()).unwrap_or(u32::MAX);
-    (WRITE_TIME_STEP * steps).min(MAX_WRITE_TIME)
+/// Another leader would have the same work, so an election would gain nothing.
+fn delay(vitals: &Vitals) -> Duration {
+    let is_healthy = Rank::of(vitals.fault) < Rank::Slow && !planted(Bug::BusyMemberSeemsLost);
+    if is_healthy { wait_for_two(vitals.measurements.busy_round) } else { Duration::ZERO }
+}
+
+/// Returns the time for the running sync or round, and for the next one. A third one is the margin.
+fn wait_for_two(each: Duration) -> Duration {
+    let steps = u32::try_from(3 * each.as_millis() / WAIT_STEP.as_millis()).unwrap_or(u32::MAX);
+    (WAIT_STEP * steps).min(MAX_WAIT)
 }
 
 fn voters_by_group(map: &Map) -> impl Iterator<Item = (GroupId, &[MemberId])> {

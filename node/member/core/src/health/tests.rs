@@ -305,3 +305,15 @@ fn older_releases_get_no_vitals() {
     let map = Map { level: HEALTH_LEVEL - 1, ..map(1, 1, &[1, 2, 3]) };
     assert_eq!(Monitor::new(id(1)).sample(Instant(1), syncs(1), &map, |_| true), Update::default());
 }
+
+#[test]
+fn long_rounds_give_a_member_more_time_unless_it_is_faulty_or_lost() {
+    let delay = |store: &mut Store, round_ms, sync_ms| {
+        store.run(10_000, [Sample { busy_round: ms(round_ms), ..syncs(sync_ms) }, syncs(1), syncs(1)]);
+        store.monitors[2].ranking().delay(id(1))
+    };
+    let mut store = Store::new();
+    assert_eq!([60_000, 50, 1000].map(|round_ms| delay(&mut store, round_ms, 1)), [10_000, 0, 3000].map(ms));
+    store.cut = vec![[1, 2], [1, 3]];
+    assert_eq!([delay(&mut store, 1000, 1), delay(&mut Store::new(), 1000, 400)], [Duration::ZERO; 2]);
+}

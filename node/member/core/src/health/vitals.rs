@@ -47,6 +47,8 @@ pub struct Measurements {
     pub round: Duration,
     /// The highest recent value of `unfinished`. Unlike a median, it shows at once that a disk has become slow.
     pub longest: Duration,
+    /// The highest recent age of a round that was using the CPU.
+    pub busy_round: Duration,
 }
 
 /// The reason why a member should not lead.
@@ -104,7 +106,7 @@ encodings! {
     }
     struct Measurements {
         sync: Option<Micros>, read: Option<Micros>, unfinished: Micros, cpu_wait: Micros, cpu_used: Micros, pauses: u32,
-        reads_per_second: u32, round: Micros, longest: Micros,
+        reads_per_second: u32, round: Micros, longest: Micros, busy_round: Micros,
     }
     struct Fault { cause: Cause, took: Micros, probation: Option<Micros> }
     enum Cause { 1 => HungDisk, 2 => SlowDisk, 3 => SlowReads, 4 => StarvedCpu, 5 => Pauses, 6 => SlowRounds, }

@@ -34,6 +34,7 @@ impl Replica {
         self.expiry.tick(ticks);
         self.comparison.tick(node, cx.now);
         for number in first..first + u64::from(ticks) {
+            leadership.excuse_late_responses(node, cx.now);
             self.election.tick(node, records, cx.now, number);
         }
         self.election.forget_silent_leader(node, records, cx.now);

@@ -41,12 +41,14 @@ impl MonitorThread {
             // The clock is read afterwards, so that a pause that has prolonged an operation is part of this sample.
             let (syncs, reads) = (self.shared.health.syncs.take(), self.shared.health.reads.take());
             (now, cpu_time) = (self.clock.now(), cpu_time_of_process());
-            let blocked = self.shared.gauges.iter().filter_map(|lane| lane.round.blocked_age(now));
+            let ages = Vec::from_iter(self.shared.gauges.iter().filter_map(|lane| lane.round.age(now)));
+            let blocked = ages.iter().map(|age| age.blocked);
             let sample = Sample {
                 sync: syncs.mean,
                 read: reads.longest,
                 device_reads: reads.on_device,
                 round: if reads.unfinished.is_none() { blocked.max().unwrap_or_default() } else { Duration::ZERO },
+                busy_round: ages.iter().map(|age| age.busy).max().unwrap_or_default(),
                 unfinished: syncs.unfinished.max(reads.unfinished).unwrap_or_default(),
                 cpu_wait: now.since(due),
                 cpu_used: cpu_time.saturating_sub(cpu_time_before),

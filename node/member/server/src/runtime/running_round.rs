@@ -1,4 +1,4 @@
-//! Shows the monitor whether the current round of a lane is blocked.
+//! Shows the monitor whether the current round of a lane is busy or blocked.
 //!
 //! # Why the state of the thread
 //!
@@ -25,6 +25,14 @@ pub struct RunningRound {
     thread: AtomicU32,
 }
 
+/// The age of a round. One of the two is zero.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RoundAge {
+    /// If its thread runs or waits for a CPU.
+    pub busy: Duration,
+    pub blocked: Duration,
+}
+
 impl RunningRound {
     pub(super) fn begin(&self, now: Instant) {
         self.began_us.store(now.0, Ordering::Relaxed);
@@ -35,11 +43,14 @@ impl RunningRound {
         self.thread.store(0, Ordering::Relaxed);
     }
 
-    /// Returns the age of the round, if its thread neither runs nor waits for a CPU.
-    pub fn blocked_age(&self, now: Instant) -> Option<Duration> {
+    /// Returns the age of the round, if there is one.
+    pub fn age(&self, now: Instant) -> Option<RoundAge> {
         let thread = self.thread.load(Ordering::Acquire);
         let age = now.since(Instant(self.began_us.load(Ordering::Relaxed)));
-        (thread != 0 && age >= MIN_AGE && is_blocked(thread)).then_some(age)
+        (thread != 0 && age >= MIN_AGE).then(|| match is_blocked(thread) {
+            true => RoundAge { blocked: age, ..RoundAge::default() },
+            false => RoundAge { busy: age, ..RoundAge::default() },
+        })
     }
 }
 
@@ -62,15 +73,15 @@ mod tests {
     fn a_round_is_blocked_only_while_its_thread_waits() {
         let (round, now) = (RunningRound::default(), Instant(3_000_000));
         round.begin(Instant(1_000_000));
-        assert_eq!(round.blocked_age(now), None);
+        assert_eq!(round.age(now), Some(RoundAge { busy: Duration::from_secs(2), blocked: Duration::ZERO }));
         let observe = || {
-            let blocked = (0..1_000_000).find_map(|_| round.blocked_age(now));
+            let blocked = (0..1_000_000).find_map(|_| round.age(now).filter(|age| age.busy.is_zero()));
             round.end();
-            [blocked, round.blocked_age(now)]
+            [blocked, round.age(now)]
         };
         assert_eq!(
             std::thread::scope(|scope| scope.spawn(observe).join().unwrap()),
-            [Some(Duration::from_secs(2)), None]
+            [Some(RoundAge { busy: Duration::ZERO, blocked: Duration::from_secs(2) }), None]
         );
     }
 }

@@ -103,12 +103,14 @@ impl Election {
     }
 
     /// A member with a fault lets the others try first. A candidate waits for the votes from slow disks, which a new term would void.
+    /// A follower waits for the heartbeats of a busy leader.
     fn may_campaign(&self, node: &Node, records: &Records, now: Instant) -> bool {
         let delay = if node.rank() == Rank::Healthy { Duration::ZERO } else { node.election_timeout() };
         let others = node.voters().filter(|id| *id != node.member());
         let awaits_votes = node.raft().state == StateRole::Candidate
             && now.since(self.asked_for_votes.1) < node.ranking().vote_time(node.group(), others);
-        now >= self.no_vote_until + delay && !awaits_votes && self.is_ready_to_lead(node, records)
+        let leader_delay = node.leader().map(|id| node.ranking().delay(id)).unwrap_or_default();
+        now >= self.no_vote_until + delay + leader_delay && !awaits_votes && self.is_ready_to_lead(node, records)
     }
 
     /// Returns whether this replica may campaign. With a log that is not durable or an outdated configuration, it could

@@ -113,6 +113,22 @@ impl Leadership {
         self.lease.responded_within(now, follower, node.election_timeout())
     }
 
+    /// Keeps a leader from stepping down while its own long rounds, or those of its followers, delay their responses. This does not extend
+    /// its lease.
+    pub fn excuse_late_responses(&self, node: &mut Node, now: Instant) {
+        if !node.leads() || node.ranking().delays.is_empty() {
+            return;
+        }
+        for follower in Vec::from_iter(node.voters()) {
+            let delay = node.ranking().delay(node.member()) + node.ranking().delay(follower);
+            let is_excused =
+                !delay.is_zero() && self.lease.responded_within(now, follower, node.election_timeout() + delay);
+            if let Some(peer) = node.peer_mut(follower) {
+                peer.recent_active |= is_excused;
+            }
+        }
+    }
+
     /// Returns whether the majority depends on a voter that declines the leadership, as it does before it stops.
     pub fn needs_declining_voter(&self, node: &Node, now: Instant) -> bool {
         let stays =
