@@ -34,6 +34,7 @@ use crate::flow::intake::Intake;
 use crate::lane::{DiskState, Durable, GroupWrite, Input, Lane, Operation, Output, Refusal, Reply};
 use crate::message::PeerMessage;
 use crate::replica::{Error, Stopwatch};
+use crate::routing::REPLY_GRACE;
 use crate::time::Instant;
 
 pub use budgets::Budgets;
@@ -135,6 +136,10 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
 
     /// Admits or rejects a new request. Returns `None` if it waits.
     pub fn admit_request(&mut self, now: Instant, lane: &Lane<D::State>, request: Incoming<R>) -> Option<Admission<R>> {
+        // Its sender has stopped waiting. Such reads would keep the lane busy long after an overload.
+        if now >= request.deadline + REPLY_GRACE && !request.operation.is_write() {
+            return Some(Admission::Rejected(request.reply_to, Refusal::TimedOut));
+        }
         // A write that waited for space in the log would block the reads behind it. Operations that add data go to the lane, which
         // rejects them or replays an earlier result.
         if self.checkpoints.is_wal_full()

@@ -9,7 +9,7 @@ use super::*;
 use crate::lane::{LogBudget, Pressure, Request, Writes};
 use crate::membership::tests::{id, map};
 use crate::message::Body;
-use crate::partition::{Change, Condition, Key, Write};
+use crate::partition::{Change, Condition, Consistency, Key, Write};
 use crate::replica::Settings;
 use crate::state::{MemoryState, State, TableId};
 
@@ -55,6 +55,11 @@ fn checkpoints() -> Checkpoints<Space> {
 
 fn put(bytes: usize) -> Change {
     Change::Put { value: vec![0; bytes].into(), ttl_ms: None }
+}
+
+fn get(consistency: Consistency, deadline: Instant, reply_to: u64) -> Incoming<u64> {
+    let operation = Operation::Get { key: Key::new("key".into()).unwrap(), consistency };
+    Incoming { group: GroupId(1), operation, deadline, reply_to }
 }
 
 struct Store {
@@ -165,6 +170,31 @@ fn a_write_is_rejected_after_half_of_its_timeout() {
         store.idle_round();
         assert_eq!(store.rejected, rejected);
     }
+}
+
+#[test]
+fn a_read_is_not_executed_after_its_sender_has_stopped_waiting() {
+    let mut store = Store::new();
+    for (number, deadline) in [(1, Instant(0)), (2, store.now)] {
+        store
+            .round(|store| store.flow.admit_request(store.now, &store.lane, get(Consistency::Stale, deadline, number)));
+    }
+    assert_eq!((store.rejected, store.admitted), (vec![(1, Refusal::TimedOut)], vec![2]));
+}
+
+#[test]
+fn slow_reads_that_are_confirmed_together_take_several_rounds() {
+    let mut store = Store::new();
+    for number in 0..5 {
+        store.execute(Admission::Request(get(Consistency::Quorum, store.now + Duration::from_secs(1), number)));
+    }
+    let time = std::cell::Cell::new(store.now);
+    let stopwatch = || time.replace(time.get() + Duration::from_millis(15));
+    let rounds = [(); 3].map(|()| {
+        let output = store.flow.take_output(store.now, &stopwatch, &mut store.lane).unwrap();
+        (output.replies.len(), store.flow.needs_round(&store.lane))
+    });
+    assert_eq!(rounds, [(2, true), (2, true), (1, false)]);
 }
 
 #[test]
