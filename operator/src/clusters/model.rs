@@ -126,7 +126,7 @@ pub struct Member {
     pub answer: Option<Status>,
     /// Current faults of the member and its links. A hung disk is first.
     pub faults: Vec<FaultStatus>,
-    /// Age of the unfinished sync, if its disk hangs.
+    /// Age of the unfinished sync, if its disk hangs. It is 0 after the process has ended.
     pub hung_ms: Option<u64>,
     /// Whether another member reports a fault of this one. That proves that it runs, and has contact with the store.
     pub is_reported_by_peers: bool,

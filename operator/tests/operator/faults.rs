@@ -57,6 +57,15 @@ fn close_admin_port(scene: &Scene, name: &str) {
     scene.nodes.set_integrity(name, json!("no response"));
 }
 
+/// Like the liveness probe. No new process can open the disk.
+fn kill_hung(scene: &Scene, name: &str) {
+    let id = id(scene, name);
+    scene.nodes.end_faults();
+    scene.nodes.with_store(|store| store.hung.insert(id));
+    lose_reports(scene, name);
+    close_admin_port(scene, name);
+}
+
 fn budget(scene: &Scene) -> Value {
     json!(scene.cluster.get::<PodDisruptionBudget>(NAMESPACE, NAME).unwrap().spec)
 }
@@ -126,6 +135,19 @@ async fn a_member_whose_disk_stays_hung_is_replaced_although_its_pod_never_stops
 }
 
 #[tokio::test]
+async fn the_disk_of_a_killed_member_counts_as_hung_until_the_member_is_back() {
+    let (mut scene, names) = settled(3).await;
+    hang(&scene, &names[0]);
+    rounds(&mut scene, 3).await;
+    kill_hung(&scene, &names[0]);
+    rounds(&mut scene, AFTER_SECONDS / 2).await;
+    assert_eq!((&*condition(&scene, "Degraded").0, notes(&scene, "FaultEnded").len()), ("True HungDisk", 0));
+    scene.nodes.end_faults();
+    rounds(&mut scene, 2 * AFTER_SECONDS).await;
+    assert_eq!((claims(&scene), notes(&scene, "FaultEnded").len()), (names, 1));
+}
+
+#[tokio::test]
 async fn a_disk_that_works_between_two_rounds_is_not_replaced() {
     let (mut scene, names) = settled(3).await;
     for _ in 0..2 {
@@ -191,7 +213,7 @@ async fn the_member_between_the_ends_of_a_cut_link_is_neither_restarted_nor_evic
 
 #[tokio::test]
 async fn a_rollout_starts_with_a_slow_member_and_waits_for_the_replacement_of_a_hung_one() {
-    for hung in [0, 2] {
+    for (hung, is_killed) in [(0, false), (2, false), (2, true)] {
         let (mut scene, names) = settled(3).await;
         let old = scene.pod_uids();
         scene.nodes.add_fault(fault(&scene, &names[2], "slow_disk"));
@@ -206,7 +228,11 @@ async fn a_rollout_starts_with_a_slow_member_and_waits_for_the_replacement_of_a_
         assert_eq!(pods[..2], old[..2]);
         scene.nodes.set_unsettled(None);
         hang(&scene, &names[hung]);
-        rounds(&mut scene, AFTER_SECONDS - 1).await;
+        rounds(&mut scene, 3).await;
+        if is_killed {
+            kill_hung(&scene, &names[hung]);
+        }
+        rounds(&mut scene, AFTER_SECONDS - 4).await;
         assert_eq!((&*gate(&scene), scene.pod_uids()), ("HungDisk", pods));
         scene.settle(150).await;
         assert!(!claims(&scene).contains(&names[hung]));

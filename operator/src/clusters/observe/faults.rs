@@ -15,6 +15,7 @@ use crate::clusters::model::{Cluster, Member};
 
 /// Maximum number of faults of one member. It limits the size of the status if many links are down.
 const MAX_FAULTS: usize = 4;
+const HUNG_DISK: &str = "HungDisk";
 
 /// Fills in the faults of all members. A probation is not a fault.
 pub(super) fn assign(cluster: &Cluster, members: &mut BTreeMap<String, Member>, now_s: i64) {
@@ -47,6 +48,21 @@ pub(super) fn assign(cluster: &Cluster, members: &mut BTreeMap<String, Member>, 
         member.faults = own.take(MAX_FAULTS).map(status).collect();
         member.is_reported_by_peers = !member.faults.is_empty()
             && reports.iter().any(|(reporter, faults)| *reporter != id && faults.iter().any(|it| it.affects(id)));
+        remember_hung_disk(cluster, name, member);
+    }
+}
+
+/// Reports end when the liveness probe kills a blocked process. The disk counts as hung until the member is back, so that its silence is
+/// not blamed on a new template.
+fn remember_hung_disk(cluster: &Cluster, name: &str, member: &mut Member) {
+    let is_down = member.pod.as_ref().is_some_and(|pod| !pod.is_ready && !pod.is_made_wrong());
+    let known = cluster.known.get(name).and_then(|known| known.faults.first());
+    if let Some(fault) = known.filter(|fault| fault.reason == HUNG_DISK)
+        && is_down
+        && member.answer.is_none()
+        && member.faults.is_empty()
+    {
+        (member.faults, member.hung_ms) = (vec![fault.clone()], Some(0));
     }
 }
 
@@ -58,7 +74,7 @@ fn id_of(member: &Member) -> Option<MemberId> {
 /// Returns the reason for conditions and events.
 fn reason(cause: &str) -> &'static str {
     match FaultCause::parse(cause) {
-        Some(FaultCause::HungDisk) => "HungDisk",
+        Some(FaultCause::HungDisk) => HUNG_DISK,
         Some(FaultCause::SlowDisk) => "SlowDisk",
         Some(FaultCause::SlowReads) => "SlowReads",
         Some(FaultCause::SlowRounds) => "SlowRounds",
