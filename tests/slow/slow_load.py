@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from slow_store import CLIENT_PORT, Member, RequestError
 
+PER_SECOND = 40
 PROBE_INTERVAL_S = 0.5
 
 
@@ -27,7 +28,7 @@ class Result:
     error: str | None
 
 
-def run_load(members: list[Member], request: Callable[[Member, int], object], seconds: int, per_second: int = 40) -> list[Result]:
+def run_load(members: list[Member], request: Callable[[Member, int], object], seconds: int) -> list[Result]:
     """Sends numbered requests to the ready members in turn, or to all if none is ready. Retries no request."""
     is_ready, ended, began = {member.name: True for member in members}, threading.Event(), time.monotonic()
 
@@ -48,8 +49,8 @@ def run_load(members: list[Member], request: Callable[[Member, int], object], se
     with ThreadPoolExecutor(max_workers=256) as threads:
         probes, sent = [threads.submit(probe, member) for member in members], []
         try:
-            for number in range(seconds * per_second):
-                ended.wait(began + number / per_second - time.monotonic())
+            for number in range(seconds * PER_SECOND):
+                ended.wait(began + number / PER_SECOND - time.monotonic())
                 sent.append(threads.submit(send, number))
         finally:
             ended.set()

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 CLIENT_PORT, ADMIN_PORT, PEER_PORT = 7070, 7071, 7072
+IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 PARTITIONS = 16
 TIMEOUT_S = 2.0
 Found = TypeVar("Found")
@@ -73,6 +74,11 @@ def until(what: str, attempt: Callable[[], Found | None], limit_s: float = 60) -
     raise AssertionError(f"not within {limit_s} s: {what}")
 
 
+def metric(members: list[Member], name: str) -> float:
+    lines = [line for member in members for line in member.send("GET /metrics").decode().splitlines()]
+    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"annulus_{name}"))
+
+
 def ip(arguments: str) -> None:
     subprocess.run(["ip", *arguments.split()], check=True)
 
@@ -82,7 +88,7 @@ def network() -> Iterator[list[Member]]:
     """Connects three namespaces to a bridge."""
     if os.getpid() != 1:
         raise SystemExit("This program changes its network and its mounts. Start it with tests/slow/run.")
-    members = [Member(f"node-{number}", f"192.0.2.{number}") for number in (1, 2, 3)]
+    members = [Member(f"node-{number}", address) for number, address in enumerate(IPS, 1)]
     with ExitStack() as stack:
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
         ip("link add switch up type bridge")

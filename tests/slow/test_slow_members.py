@@ -7,7 +7,9 @@ import json
 import os
 import re
 import signal
+import ssl
 import subprocess
+import tempfile
 import time
 import unittest
 from collections.abc import Callable, Iterator
@@ -15,7 +17,7 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 
 import slow_faults as faults
 from slow_load import Result, after, percentile_s, run_load
-from slow_store import ADMIN_PORT, CLIENT_PORT, PARTITIONS, Member, RequestError, annulus, until
+from slow_store import ADMIN_PORT, CLIENT_PORT, IPS, PARTITIONS, Member, RequestError, annulus, metric, until
 
 LEASE = {"ID": 7, "TTL": 10}
 # Each fault would delay a third of the requests by more.
@@ -52,11 +54,6 @@ def cold_key(number: int) -> str:
 def get_cold_key(member: Member, number: int) -> None:
     """The keys are in the keyspace, so only one member reads."""
     member.send("POST /v3/kv/range", {"key": cold_key(number * 7)})
-
-
-def metric(members: list[Member], name: str) -> float:
-    lines = [line for member in members for line in member.send("GET /metrics").decode().splitlines()]
-    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"annulus_{name}"))
 
 
 class SlowMembers(unittest.TestCase):
@@ -206,8 +203,7 @@ class SlowMembers(unittest.TestCase):
     def test_no_leader_changes_if_all_disks_are_very_slow_but_not_equally(self) -> None:
         self.start(ANNULUS_OVERLAY_MAX_AGE="5s")
         with self.leaders_stay_during(lambda member: faults.slow_syncs(member, 1000 * (1 + self.members.index(member)))):
-            # Each sync ends all waiting requests at once. Under strace, hundreds of them would use the CPU for seconds.
-            self.assert_served(run_load(self.members, put_with_very_slow_syncs, 25, per_second=4), limit_s=60)
+            self.assert_served(run_load(self.members, put_with_very_slow_syncs, 25), limit_s=60)
 
     def test_reads_continue_if_all_disks_hang(self) -> None:
         self.start()
@@ -250,8 +246,8 @@ class SlowMembers(unittest.TestCase):
             reason = until("the status has the reason", lambda: re.search(pattern, self.status()))
             self.assertCountEqual(reason.groups(), [self.second.name, self.third.name])
 
-    def start_with_cold_keys(self) -> None:
-        self.start(ANNULUS_CACHE_BYTES="1MiB", ANNULUS_OVERLAY_MAX_AGE="1s")
+    def start_with_cold_keys(self, **environment: str) -> None:
+        self.start(ANNULUS_CACHE_BYTES="1MiB", ANNULUS_OVERLAY_MAX_AGE="1s", **environment)
         for number in range(COLD_KEYS):
             self.third.send("POST /v3/kv/put", {"key": cold_key(number), "value": "x" * 4000}, timeout_s=10)
         until("the keys are on the disk", lambda: metric(self.members, "lane_overlay_bytes") == 0)
@@ -289,15 +285,24 @@ class SlowMembers(unittest.TestCase):
         cores = os.sched_getaffinity(0)
         self.addCleanup(os.sched_setaffinity, 0, cores)
         os.sched_setaffinity(0, {min(cores)})
-        self.start_with_cold_keys()
-        idle = self.enterContext(closing(http.client.HTTPConnection(self.faulty.ip, CLIENT_PORT, timeout=1)))
-        idle.request("GET", "/healthz")
-        idle.getresponse().read()
+        certs = self.enterContext(tempfile.TemporaryDirectory(prefix="annulus-"))
+        command = [os.environ["ANNULUS_BIN"], "certs", "--dir", certs, "--hosts", ",".join(IPS)]
+        subprocess.run(command, capture_output=True, check=True, timeout=60)
+        files = {"CERT": "member.crt", "KEY": "member.key", "CA": "ca.crt"}
+        self.start_with_cold_keys(**{f"ANNULUS_TLS_{name}": f"{certs}/{file}" for name, file in files.items()})
+        tls = ssl.create_default_context(cafile=f"{certs}/ca.crt")
+        idle = [
+            http.client.HTTPConnection(self.faulty.ip, CLIENT_PORT, timeout=1),
+            http.client.HTTPSConnection(self.faulty.ip, CLIENT_PORT, timeout=1, context=tls),
+        ]
+        for connection in idle:
+            self.enterContext(closing(connection)).request("GET", "/healthz")
+            connection.getresponse().read()
         with faults.delayed_calls(self.faulty, "pread64", faults.HUNG_MS, threads=[self.faulty.pid]):
             run_load([self.third], put, 1)
             run_load([self.third], get_cold_key, 1)
             until("the connections are closed", lambda: b"closing its connections" in b"".join(self.faulty.log), 20)
-            self.assertEqual(idle.sock.recv(1), b"")
+            self.assertEqual([connection.sock.recv(1) for connection in idle], [b"", b""])
             self.assertRaisesRegex(RequestError, "ConnectionReset|RemoteDisconnected", self.faulty.send, "GET /readyz")
             self.assert_reported("hung_disk", self.faulty)
             self.assertNotIn(f"Start {self.faulty.name}", self.status())
