@@ -646,6 +646,7 @@ impl Member {
                         env.probed.push(Probed { member, life, group, contents: Contents::Locks(locks) })
                     }
                     Reply::Refused(Refusal::NoReplica) => {}
+                    Reply::Refused(Refusal::TimedOut) if waiting.deadline < self.clock.at(env.events.now()) => {}
                     Reply::Refused(Refusal::NotLeader { .. }) if self.phase != Phase::Normal => {}
                     Reply::Refused(Refusal::NotLeader { .. }) if process.lanes[0].lane.rank() == Rank::Hung => {}
                     other => unreachable!("unexpected reply to a stale scan: {other:?}"),
