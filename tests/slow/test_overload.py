@@ -43,6 +43,11 @@ class Overload(unittest.TestCase):
             self.enterContext(faults.delayed_calls(member, "writev", 10))
         self.assert_leaders_stay(lambda number: (f"PUT /v1/kv/key-{number}", number), clients=750)
 
+    def test_a_burst_of_new_connections(self) -> None:
+        for member in self.members:
+            self.enterContext(faults.delayed_calls(member, "accept4", 12))
+        self.assert_leaders_stay(lambda number: (f"PUT /v1/kv/key-{number}", number), clients=900)
+
     def test_large_values(self) -> None:
         self.assert_leaders_stay(lambda number: (f"PUT /v1/kv/key-{number}", "x" * 500_000), clients=300)
 

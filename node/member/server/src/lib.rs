@@ -20,7 +20,7 @@
 //! | `runtime`, `security`, `logging` | the threads of the lanes, the policy in effect, and the log |
 //! | `config` | settings |
 //! | `budgets` | memory limits |
-//! | `router`, `limiting`, `map_file`, `metrics`, `causes` | the trait `Router`, and parts that need no other module |
+//! | `router`, `limiting`, `map_file`, `metrics`, `causes`, `client_tasks` | the trait `Router`, and parts that need no other module |
 
 pub mod activity;
 mod admin_calls;

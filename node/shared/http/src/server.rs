@@ -38,6 +38,8 @@ const DEFAULT_STREAMS: u32 = 256;
 /// The same on a port with gRPC. A gRPC client opens no second connection, and some need a stream for each watch.
 /// [`Exchange::take_turn`](crate::Exchange::take_turn) limits the responses of the other requests.
 pub const MAX_STREAMS: u32 = 2304;
+/// The other tasks of the thread run after at most this number of new connections.
+const STEPS_PER_TURN: u32 = 16;
 /// Interval of pings on a silent HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for a ping. On a slow link, the ping is queued behind the bodies in flight.
@@ -101,12 +103,19 @@ impl Server {
     pub async fn run(self, mut stop: watch::Receiver<bool>, spawn: impl Fn(&mut JoinSet<()>, Accepted)) {
         let Self { name, shutdown_timeout, .. } = self;
         let mut tasks = JoinSet::new();
-        loop {
+        for step in (1..=STEPS_PER_TURN).cycle() {
             tokio::select! {
                 biased;
                 () = stopped(&mut stop) => break,
-                Some(_) = tasks.join_next() => {}
-                accepted = self.accept() => spawn(&mut tasks, accepted),
+                Some(_) = tasks.join_next() => while tasks.try_join_next().is_some() {},
+                stream = self.listener.next() => {
+                    if let Some(accepted) = self.admit(stream) {
+                        spawn(&mut tasks, accepted);
+                    }
+                }
+            }
+            if step == STEPS_PER_TURN {
+                tokio::task::yield_now().await;
             }
         }
         drop(self);
@@ -115,17 +124,12 @@ impl Server {
         }
     }
 
-    async fn accept(&self) -> Accepted {
-        loop {
-            let stream = self.listener.next().await;
-            match self.connections.take(1) {
-                Some(place) => {
-                    let on_rejected = self.on_rejected.clone();
-                    return Accepted { on_rejected, place: Some(place), ..Accepted::new(stream) };
-                }
-                None => self.reject(stream),
-            }
-        }
+    fn admit(&self, stream: Stream) -> Option<Accepted> {
+        let Some(place) = self.connections.take(1) else {
+            self.reject(stream);
+            return None;
+        };
+        Some(Accepted { on_rejected: self.on_rejected.clone(), place: Some(place), ..Accepted::new(stream) })
     }
 
     /// Sends the reason and closes. Takes neither a task nor a wait, so that a flood of connections stays cheap.
