@@ -419,10 +419,11 @@ impl Member {
         if lane.schedule_round() {
             let read_us = self.slowness.read_us().inspect(|_| self.calls().sensors.reads.begin(number, now));
             self.calls().sensors.rounds.begin(number, now);
-            if matches!(self.slowness, Slowness::BusyRounds(_)) {
+            if matches!(self.slowness, Slowness::BusyRounds { .. }) {
                 self.calls().sensors.busy_rounds.begin(number, now);
             }
-            let delay = env.rng.within(10..=80) + read_us.unwrap_or_default() + self.slowness.round_us();
+            let delay =
+                env.rng.within(10..=80) + read_us.unwrap_or_default() + self.slowness.round_us(env.events.now());
             env.events.after(delay, self.event(NodeEvent::Round { lane: number }));
         }
         let lane = &mut self.lanes()[number];

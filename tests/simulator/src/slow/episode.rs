@@ -22,6 +22,8 @@ pub(crate) const ENDS_US: u64 = 33 * SECOND;
 /// Times until the store has settled: after a hung disk, a cut or a crash, and after a member has become slow.
 const FAILED_SETTLES_US: u64 = 5 * SECOND;
 const SLOW_SETTLES_US: u64 = 15 * SECOND;
+/// Length of an overload. Requests are timed only after it.
+const OVERLOAD_US: u64 = 12 * SECOND;
 /// Time of a request that waits for no slow member. Each slow member needs longer.
 const FAST_US: u64 = 50_000;
 /// Behind a sync of this time, the waiting rounds can make a lane take inputs only with each tick. A get then needs a few ticks.
@@ -102,9 +104,10 @@ impl Episode {
                 episode.settled_at += FAILED_SETTLES_US;
             }
             5 => {
+                let (time, until) = (rng.within(300_000..=3_000_000), now + OVERLOAD_US);
                 // Either the first member is busy, or all others.
-                let (is_first_busy, slowness) =
-                    (rng.chance(500), Slowness::BusyRounds(rng.within(300_000..=3_000_000)));
+                let (is_first_busy, slowness) = (rng.chance(500), Slowness::BusyRounds { time, until });
+                episode.settled_at = until + FAILED_SETTLES_US;
                 let busy = (0..members).filter(|member| (*member == first) == is_first_busy);
                 episode.slow.extend(busy.map(|member| (member, slowness)));
             }
@@ -159,8 +162,7 @@ impl Episode {
                 Operation::Write(_) => FAST_US + 2 * self.sync_us,
                 _ => return,
             };
-        let is_overloaded = self.slow.values().any(|it| matches!(it, Slowness::BusyRounds(_)));
-        let is_exempt = is_overloaded || self.is_paused(member) || self.loss.is_some_and(|(lost, _)| lost == member);
+        let is_exempt = self.is_paused(member) || self.loss.is_some_and(|(lost, _)| lost == member);
         if is_exempt || started_us < self.settled_at || now >= self.checked_until || timeout_us < limit_us {
             return;
         }

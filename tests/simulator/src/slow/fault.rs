@@ -18,7 +18,10 @@ pub enum Slowness {
     /// Added to each round, without a read.
     SlowRounds(u64),
     /// CPU time of each round. It is load, so no leadership may move.
-    BusyRounds(u64),
+    BusyRounds {
+        time: u64,
+        until: u64,
+    },
     /// The process is paused at the start of each period. Short periods are a starved CPU, and long ones are freezes.
     Paused {
         period: u64,
@@ -54,8 +57,12 @@ impl Slowness {
         if let Self::SlowSyncs(time) = self { time } else { 0 }
     }
 
-    pub(crate) fn round_us(self) -> u64 {
-        if let Self::SlowRounds(time) | Self::BusyRounds(time) = self { time } else { 0 }
+    pub(crate) fn round_us(self, now: u64) -> u64 {
+        match self {
+            Self::SlowRounds(time) => time,
+            Self::BusyRounds { time, until } => time.min(until.saturating_sub(now)),
+            _ => 0,
+        }
     }
 
     /// Returns the time for which a round reads from the disk. Rounds usually find their pages in the cache.
