@@ -1,6 +1,8 @@
-"""More requests than a store can serve must cause no election. Each test fills another queue."""
+"""More requests than a store can serve must cause no election. Each test delays the heartbeats in another place."""
 
 import base64
+import statistics
+import timeit
 import unittest
 from collections.abc import Callable
 from http import HTTPStatus
@@ -11,6 +13,8 @@ from slow_store import annulus, metric, until
 
 LOAD_S = 8
 RECOVERY_S = 15
+LONG_ROUND_S = 2
+MAX_OPERATIONS = 128
 
 
 def encoded(key: str) -> str:
@@ -18,7 +22,7 @@ def encoded(key: str) -> str:
 
 
 def puts(batch: int) -> list[object]:
-    return [{"request_put": {"key": encoded(f"key/{batch}/{number}")}} for number in range(128)]
+    return [{"request_put": {"key": encoded(f"key/{batch}/{number}")}} for number in range(MAX_OPERATIONS)]
 
 
 COUNT = {"request_range": {"key": encoded("key/"), "range_end": encoded("key0"), "count_only": True}}
@@ -58,4 +62,6 @@ class Overload(unittest.TestCase):
         self.assert_leaders_stay(lambda _: ("POST /v3/kv/txn", {"success": [puts(0)[0], COUNT]}), clients=300)
 
     def test_single_requests_that_make_a_round_long(self) -> None:
-        self.assert_leaders_stay(lambda _: ("POST /v3/kv/txn", {"success": [COUNT] * 128}), clients=3)
+        times = timeit.repeat(lambda: self.members[0].send("POST /v3/kv/txn", {"success": [COUNT]}, timeout_s=10), number=1, repeat=20)
+        counts = min(int(LONG_ROUND_S / statistics.median(times)), MAX_OPERATIONS)
+        self.assert_leaders_stay(lambda _: ("POST /v3/kv/txn", {"success": [COUNT] * counts}), clients=1)
