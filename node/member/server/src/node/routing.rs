@@ -148,7 +148,8 @@ impl NodeRouter {
                 (waiting, receiver)
             }
             Target::Member(member) => {
-                if !self.parts.links.has_room_to_forward(member, payload::of_write(&operation).unwrap_or(0)) {
+                let bytes = payload::of_write(&operation).filter(|bytes| *bytes >= payload::LARGE_BYTES);
+                if bytes.is_some_and(|bytes| !self.parts.links.has_room_to_forward(member, bytes)) {
                     return Attempt::Busy;
                 }
                 let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, member, until });
@@ -156,7 +157,7 @@ impl NodeRouter {
                 let ticket = Ticket { life: self.parts.shared.life, number: waiting.number() };
                 let mut frame = FrameWriter::default();
                 frame.push_forward(ticket, group, timeout_ms, &operation);
-                if !self.parts.links.send(member, frame.finish()) {
+                if !self.parts.links.forward(member, frame.finish()) {
                     return Attempt::NotSent;
                 }
                 (waiting, receiver)

@@ -140,12 +140,15 @@ impl Links {
         })
     }
 
-    /// Whether a link has room for a forwarded request. These get half of its frames and of the budget, so that heartbeats and
-    /// entries have room too.
-    pub fn has_room_to_forward(&self, member: MemberId, bytes: usize) -> bool {
+    /// Like [`Self::send`], for a request. Requests get half of a queue, so that heartbeats have room too.
+    pub fn forward(&self, member: MemberId, frame: Bytes) -> bool {
         let link = self.to(self.relay(member).map_or(member, |relay| relay.through));
-        link.is_none_or(|link| link.frames.capacity() > QUEUE_FRAMES / 2)
-            && (bytes < LARGE_BYTES || self.has_room(member, bytes, self.budget_bytes / 2))
+        link.is_some_and(|link| link.frames.capacity() > QUEUE_FRAMES / 2) && self.send(member, frame)
+    }
+
+    /// Whether a link has room for a forwarded request. These get half of the budget, so that entries have room too.
+    pub fn has_room_to_forward(&self, member: MemberId, bytes: usize) -> bool {
+        self.has_room(member, bytes, self.budget_bytes / 2)
     }
 
     fn has_room(&self, member: MemberId, bytes: usize, budget_bytes: usize) -> bool {
@@ -270,7 +273,7 @@ mod tests {
         let (links, member) = (Links::new(8 * MIB), MemberId::new(1).unwrap());
         let (_frames, state) = links.add(member).unwrap();
         state.set_connected(true);
-        while links.has_room_to_forward(member, 0) && links.send(member, Bytes::from_static(b"get")) {}
+        while links.forward(member, Bytes::from_static(b"get")) {}
         assert!(links.send(member, Bytes::from_static(b"heartbeat")));
     }
 
