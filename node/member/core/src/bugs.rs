@@ -168,7 +168,7 @@ pub enum Bug {
     HungDiskIgnored,
     /// A member with a hung disk also leaves the groups that have no majority without it.
     NeededMemberLeaves,
-    /// The others give a member with long rounds no more time than an idle one.
+    /// The others do not wait for the messages of a member with long rounds.
     BusyMemberSeemsLost,
     /// A slow member gives up its leaderships although the others are as slow.
     SlowWithoutComparison,

@@ -552,11 +552,8 @@ impl<S: State> Lane<S> {
                 if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut)
                     && self.mode != Mode::Paused
                 {
-                    replica.drain(
-                        &mut Context { now, state: &mut self.state, round: &mut self.round },
-                        number,
-                        stopwatch,
-                    )?;
+                    let cx = &mut Context { now, state: &mut self.state, round: &mut self.round };
+                    replica.drain(cx, number, stopwatch)?;
                     self.schedule.has_inspections |= replica.has_inspection();
                 }
             }
