@@ -53,9 +53,9 @@ pub(super) fn assign(cluster: &Cluster, members: &mut BTreeMap<String, Member>, 
 }
 
 /// Reports end when the liveness probe kills a blocked process. The disk counts as hung until the member is back, so that its silence is
-/// not blamed on a new template.
+/// not blamed on a new template. A pod that reports its own error has another cause.
 fn remember_hung_disk(cluster: &Cluster, name: &str, member: &mut Member) {
-    let is_down = member.pod.as_ref().is_some_and(|pod| !pod.is_ready && !pod.is_made_wrong());
+    let is_down = member.pod.as_ref().is_some_and(|pod| !pod.is_ready && pod.trouble.is_none());
     let known = cluster.known.get(name).and_then(|known| known.faults.first());
     if let Some(fault) = known.filter(|fault| fault.reason == HUNG_DISK)
         && is_down

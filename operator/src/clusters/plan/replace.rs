@@ -105,7 +105,9 @@ fn would_fail_again(observed: &Observed, member: &PlannedMember) -> bool {
 /// Returns the Unix time from which an unreachable member, or one with a hung disk, is replaced, unless something prevents that.
 pub fn due_s(observed: &Observed, view: &StoreView, member: &PlannedMember) -> Option<i64> {
     let (replacement, staying) = (&observed.cluster.spec.replacement, staying(view));
-    let since_s = match observed.members.get(&member.name).and_then(|actual| actual.hung_disk()) {
+    // A member that no longer reports its hung disk is replaced for its silence.
+    let reporting = observed.members.get(&member.name).filter(|actual| actual.hung_ms != Some(0));
+    let since_s = match reporting.and_then(|actual| actual.hung_disk()) {
         Some(fault) => fault.since.parse::<Timestamp>().ok()?.as_second(),
         None => observed.cluster.known.get(&member.name)?.unheard_since_s?,
     };
