@@ -59,7 +59,8 @@ class Overload(unittest.TestCase):
         self.assert_leaders_stay(lambda _: ("POST /v3/kv/txn", {"success": [COUNT]}), clients=900)
 
     def test_entries_that_are_expensive_to_apply(self) -> None:
-        self.assert_leaders_stay(lambda _: ("POST /v3/kv/txn", {"success": [puts(0)[0], COUNT]}), clients=300)
+        changes = [puts(0)[0], {"request_delete_range": {"key": encoded("missing")}}]
+        self.assert_leaders_stay(lambda number: ("POST /v3/kv/txn", {"success": [changes[number % 2], COUNT]}), clients=300)
 
     def test_single_requests_that_make_a_round_long(self) -> None:
         times = timeit.repeat(lambda: self.members[0].send("POST /v3/kv/txn", {"success": [COUNT]}, timeout_s=10), number=1, repeat=20)

@@ -10,6 +10,8 @@
 //! Both kinds also wait while the changes that follow a running checkpoint have reached their limit. The budgets count entries, not
 //! requests, because an entry stays in memory after its request has timed out. `queued` limits the inputs that wait.
 //!
+//! Writes also wait while their leader has had no time to apply earlier ones. That includes the deletes of keyspaces, but no renewals.
+//!
 //! # Invariants
 //!
 //! - Appends keep their order, and wait only for this member's disk. A follower that waited for a commit could wait forever, because the
@@ -34,6 +36,8 @@ use crate::flow::payload::{self, fits};
 use crate::flow::queued::Queued;
 use crate::lane::{Lane, Operation, Refusal};
 use crate::message::PeerMessage;
+use crate::partition::keyspace;
+use crate::replica::Replica;
 use crate::state::State;
 use crate::time::Instant;
 
@@ -137,7 +141,11 @@ impl<R: Copy> Intake<R> {
         request: Incoming<R>,
         disk: DiskLoad,
     ) -> Option<Admission<R>> {
-        if let Some(bytes) = payload::of_write(&request.operation) {
+        let waits_for_time = || {
+            matches!(request.operation, Operation::Keyspace(keyspace::Request::Write(_, keyspace::Command::Txn(_))))
+                && lane.replica(request.group).is_some_and(Replica::is_out_of_time)
+        };
+        if let Some(bytes) = payload::of_write(&request.operation).or_else(|| waits_for_time().then_some(0)) {
             if !self.has_room_for_write(request.group, bytes, self.writes.is_empty(), lane, disk) {
                 let until = now + MAX_WAIT.min(request.deadline.since(now) / 2);
                 self.writes.push_back(WaitingWrite { request, bytes, until });

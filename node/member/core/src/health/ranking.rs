@@ -73,7 +73,7 @@ impl Ranking {
             ranking.stalled.extend(is_stalled(&vitals, voters.len()).then_some(group));
             vitals.sort_by_key(|it| it.measurements.disk_time());
             if let Some(slowest_of_majority) = vitals.get(voters.len() / 2) {
-                ranking.write_time = ranking.write_time.max(wait_for_two(slowest_of_majority.measurements.disk_time()));
+                ranking.write_time = ranking.write_time.max(longest_wait(slowest_of_majority.measurements.disk_time()));
             }
         }
         ranking
@@ -124,7 +124,7 @@ fn is_stalled(running: &[&Vitals], voters: usize) -> bool {
 
 fn vote_time(vitals: &Vitals) -> Duration {
     // Only a stalled group waits for a sync that hangs.
-    wait_for_two(if vitals.is_hung() {
+    longest_wait(if vitals.is_hung() {
         vitals.measurements.sync.unwrap_or_default()
     } else {
         vitals.measurements.disk_time()
@@ -134,11 +134,11 @@ fn vote_time(vitals: &Vitals) -> Duration {
 /// Another leader would have the same work, so an election would gain nothing.
 fn delay(vitals: &Vitals) -> Duration {
     let is_healthy = Rank::of(vitals.fault) < Rank::Slow && !planted(Bug::BusyMemberSeemsLost);
-    if is_healthy { wait_for_two(vitals.measurements.busy_round) } else { Duration::ZERO }
+    if is_healthy { longest_wait(vitals.measurements.busy_round) } else { Duration::ZERO }
 }
 
-/// Returns the time for the running sync or round, and for the next one. A third one is the margin.
-fn wait_for_two(each: Duration) -> Duration {
+/// Work waits for the running sync or round, and for its own. A third one is the margin.
+fn longest_wait(each: Duration) -> Duration {
     let steps = u32::try_from(3 * each.as_millis() / WAIT_STEP.as_millis()).unwrap_or(u32::MAX);
     (WAIT_STEP * steps).min(MAX_WAIT)
 }

@@ -109,8 +109,9 @@ impl Election {
         let others = node.voters().filter(|id| *id != node.member());
         let awaits_votes = node.raft().state == StateRole::Candidate
             && now.since(self.asked_for_votes.1) < node.ranking().vote_time(node.group(), others);
-        let leader_delay = node.leader().map(|id| node.ranking().delay(id)).unwrap_or_default();
-        now >= self.no_vote_until + delay + leader_delay && !awaits_votes && self.is_ready_to_lead(node, records)
+        now >= self.no_vote_until + delay + delay_of_leader(node)
+            && !awaits_votes
+            && self.is_ready_to_lead(node, records)
     }
 
     /// Returns whether this replica may campaign. With a log that is not durable or an outdated configuration, it could
@@ -206,7 +207,7 @@ impl Election {
 
     /// A follower usually forgets its leader when it campaigns, which it never does with damage or a backlog.
     pub fn forget_silent_leader(&self, node: &mut Node, records: &Records, now: Instant) {
-        let is_silent = |contact| now.since(contact) > 2 * node.election_timeout();
+        let is_silent = |contact| now.since(contact) > 2 * node.election_timeout() + delay_of_leader(node);
         if (records.is_damaged() || records.has_backlog(node))
             && !node.leads()
             && node.leader().is_some()
@@ -215,4 +216,8 @@ impl Election {
             node.step_down();
         }
     }
+}
+
+fn delay_of_leader(node: &Node) -> Duration {
+    node.leader().map(|id| node.ranking().delay(id)).unwrap_or_default()
 }

@@ -114,9 +114,11 @@ impl Leadership {
     }
 
     /// Keeps a leader from stepping down while its own long rounds, or those of its followers, delay their responses. This does not extend
-    /// its lease.
+    /// its lease. Call it before each tick of Raft.
     pub fn excuse_late_responses(&self, node: &mut Node, now: Instant) {
-        if !node.leads() || node.ranking().delays.is_empty() {
+        // Raft clears the flags with this check, so they never make a silent follower the target of a transfer.
+        let checks_quorum = node.leads() && node.raft().election_elapsed + 1 >= node.raft().election_timeout();
+        if !checks_quorum || node.ranking().delays.is_empty() {
             return;
         }
         for follower in Vec::from_iter(node.voters()) {

@@ -16,7 +16,7 @@ pub struct Reads {
     waiting: WaitList<Operation>,
     /// Submitted batches, by batch number.
     submitted: VecDeque<(u64, WaitList<Operation>)>,
-    /// Confirmed batches, each with its read index. None is empty.
+    /// Confirmed batches, each with its read index. No batch is empty.
     confirmed: VecDeque<(u64, WaitList<Operation>)>,
     numbers: u64,
 }
