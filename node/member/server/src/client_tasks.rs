@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use annulus_http::server::LocalExecutor;
 use pin_project_lite::pin_project;
 use tokio::task::{JoinHandle, spawn_local, yield_now};
 use tokio::time::Instant;
@@ -43,9 +44,11 @@ pin_project! {
     }
 }
 
-/// Runs the requests of HTTP/2 as tasks of clients.
+/// Runs the requests of HTTP/2.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Executor;
+pub(crate) struct Executor {
+    pub(crate) is_for_clients: bool,
+}
 
 /// Starts the next slices. It exists while tasks wait.
 struct Scheduler;
@@ -82,7 +85,7 @@ impl<F: Future> Future for Sliced<F> {
 
 impl<F: Future + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, future: F) {
-        spawn(future);
+        if self.is_for_clients { drop(spawn(future)) } else { LocalExecutor.execute(future) }
     }
 }
 

@@ -147,7 +147,8 @@ impl<R: Router + 'static> Edge<R> {
                 })
             })
         };
-        accepted.serve(timeouts, client_tasks::Executor, self.shutdown(), handler).await;
+        let executor = client_tasks::Executor { is_for_clients: self.port == Port::Client };
+        accepted.serve(timeouts, executor, self.shutdown(), handler).await;
     }
 
     /// Responds to one request of a connection.

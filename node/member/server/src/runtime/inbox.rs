@@ -1,6 +1,6 @@
 //! The input queues of a lane, with an estimate of the queued work.
 //!
-//! Requests have a separate queue, so that they can neither delay nor displace a heartbeat. All other inputs go first.
+//! Requests have a separate queue, so that no heartbeat waits behind them or is dropped for them. All other inputs go first.
 //!
 //! A producer runs the round itself if there is little work ([`super::driver`]), so the inbox tracks its total weight.
 //! A message without entries weighs 1, and a request for one key weighs 4. Slow inputs exceed the inline limit on their
@@ -40,7 +40,7 @@ const BYTES_PER_WEIGHT: usize = 1024;
 
 /// The inputs that wait for a round.
 pub(super) struct Inbox {
-    /// With their cancellations, which must not overtake them.
+    /// Cancellations are here too, because they must not overtake their requests.
     requests: Queue,
     messages: Queue,
     /// Total weight of the queued inputs, including those that are being added.

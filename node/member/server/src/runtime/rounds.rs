@@ -1,4 +1,4 @@
-//! The rounds of a lane: drain the inbox, step the core, and execute its output.
+//! The rounds of a lane: step the core with the queued messages and a slice of the requests, and execute its output.
 //!
 //! ```text
 //!  events (persisted, checkpointed, …) ─▶ step first
@@ -130,9 +130,12 @@ impl Rounds {
         !self.disk.has_room() || self.lane.rank() >= Rank::Slow
     }
 
-    /// Whether slow work is due: sending snapshot chunks, starting a checkpoint, or dropping an overlay.
+    /// Whether slow work is due: sending snapshot chunks, starting a checkpoint, dropping an overlay, or the rest of an earlier round.
     pub(super) fn has_long_work(&self) -> bool {
-        self.is_chunk_due(self.timer.now()) || self.flow.is_checkpoint_due() || self.spent.is_some()
+        self.is_chunk_due(self.timer.now())
+            || self.flow.is_checkpoint_due()
+            || self.spent.is_some()
+            || self.lane.can_continue()
     }
 
     /// Whether slow work becomes due before the lane's own thread wakes up.

@@ -28,7 +28,7 @@ pub struct RunningRound {
 /// The age of a round. One of the two is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RoundAge {
-    /// If its thread runs or waits for a CPU.
+    /// The age while its thread runs or waits for a CPU.
     pub busy: Duration,
     pub blocked: Duration,
 }
