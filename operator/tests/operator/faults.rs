@@ -148,6 +148,22 @@ async fn the_disk_of_a_killed_member_counts_as_hung_until_the_member_is_back() {
 }
 
 #[tokio::test]
+async fn an_earlier_hung_disk_is_forgotten_if_the_pod_has_another_error() {
+    let (mut scene, names) = settled(3).await;
+    hang(&scene, &names[0]);
+    rounds(&mut scene, 3).await;
+    kill_hung(&scene, &names[0]);
+    rounds(&mut scene, 2).await;
+    assert_eq!(scene.status().members[0].faults.len(), 1);
+    scene.cluster.set_image("missing:1", false);
+    let mut containers = scene.cluster.get::<Pod>(NAMESPACE, &names[0]).unwrap().spec.unwrap().containers;
+    containers[0].image = Some("missing:1".to_owned());
+    scene.cluster.patch::<Pod>(NAMESPACE, &names[0], &json!({"spec": {"containers": containers}})).unwrap();
+    rounds(&mut scene, 2).await;
+    assert_eq!(scene.status().members[0].faults.len(), 0);
+}
+
+#[tokio::test]
 async fn a_disk_that_works_between_two_rounds_is_not_replaced() {
     let (mut scene, names) = settled(3).await;
     for _ in 0..2 {
