@@ -38,8 +38,8 @@ const DEFAULT_STREAMS: u32 = 256;
 /// The same on a port with gRPC. A gRPC client opens no second connection, and some need a stream for each watch.
 /// [`Exchange::take_turn`](crate::Exchange::take_turn) limits the responses of the other requests.
 pub const MAX_STREAMS: u32 = 2304;
-/// The other tasks of the thread run after at most this number of new connections.
-const STEPS_PER_TURN: u32 = 16;
+/// During a burst of new connections, the other tasks of the thread run after this time.
+const ACCEPT_TURN: Duration = Duration::from_millis(20);
 /// Interval of pings on a silent HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for a ping. On a slow link, the ping is queued behind the bodies in flight.
@@ -103,19 +103,21 @@ impl Server {
     pub async fn run(self, mut stop: watch::Receiver<bool>, spawn: impl Fn(&mut JoinSet<()>, Accepted)) {
         let Self { name, shutdown_timeout, .. } = self;
         let mut tasks = JoinSet::new();
-        for step in (1..=STEPS_PER_TURN).cycle() {
+        let mut turn_began = Instant::now();
+        loop {
             tokio::select! {
                 biased;
                 () = stopped(&mut stop) => break,
-                Some(_) = tasks.join_next() => while tasks.try_join_next().is_some() {},
+                Some(_) = tasks.join_next() => {}
                 stream = self.listener.next() => {
                     if let Some(accepted) = self.admit(stream) {
                         spawn(&mut tasks, accepted);
                     }
                 }
             }
-            if step == STEPS_PER_TURN {
+            if turn_began.elapsed() >= ACCEPT_TURN {
                 tokio::task::yield_now().await;
+                turn_began = Instant::now();
             }
         }
         drop(self);
