@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use annulus_core::health::{Monitor, Rank};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::Operation;
+use annulus_core::request::Client;
 use annulus_core::routing::{LeaderCache, Route, View};
 use annulus_core::time::Instant;
 
@@ -101,5 +102,12 @@ impl View for Calls {
     /// The members that a recovery removes never start again.
     fn is_given_up(&self) -> bool {
         false
+    }
+}
+
+impl Caller {
+    /// Returns the client whose share the call uses.
+    pub fn client(self) -> Client {
+        if let Self::Client { client, .. } = self { Client(client as u64 + 1) } else { Client::STORE }
     }
 }

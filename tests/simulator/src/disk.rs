@@ -63,6 +63,8 @@ pub enum CrashMode {
 struct Volume {
     session: u64,
     off: bool,
+    /// Whether the kernel's cache has no page.
+    is_cold: bool,
     operations_left: Option<u64>,
     /// Capacity in bytes.
     size: Option<u64>,
@@ -123,6 +125,11 @@ impl SimulatedDisk {
         let session = Session { volume: Arc::clone(&self.0), session: volume.session };
         drop(volume);
         Arc::new(storage::Volume::open(Arc::new(session)))
+    }
+
+    /// Sets whether each read reaches the device.
+    pub fn set_cold(&self, is_cold: bool) {
+        self.volume().is_cold = is_cold;
     }
 
     /// Returns an independent disk with the same content, like a snapshot of a volume.
@@ -592,6 +599,14 @@ impl OpenFile {
 }
 
 impl DiskFile for OpenFile {
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        !self.is_cold() && self.read_at(offset, buffer).is_ok()
+    }
+
+    fn is_cold(&self) -> bool {
+        self.volume().is_cold
+    }
+
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let mut volume = self.volume();
         volume.live(self.session)?;

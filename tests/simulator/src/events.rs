@@ -66,6 +66,10 @@ pub enum NodeEvent {
     WalDone {
         lane: usize,
     },
+    /// A thread of the lane has read missing pages.
+    ReadDone {
+        lane: usize,
+    },
     /// The checkpoint thread's work is done.
     CheckpointDone {
         lane: usize,

@@ -56,6 +56,8 @@ pub enum Fault {
     WriteQueueFull,
     /// An append waited for a sync or a checkpoint of the follower.
     AppendDelayed,
+    /// A page was read outside a round.
+    PageFetched,
     /// An append was dropped, because too many others waited.
     AppendQueueFull,
     MoveStarted,
@@ -160,7 +162,7 @@ pub enum Fault {
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 79] = [
+pub const ALL: [Fault; 80] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -185,6 +187,7 @@ pub const ALL: [Fault; 79] = [
     Fault::WriteDelayedTooLong,
     Fault::WriteQueueFull,
     Fault::AppendDelayed,
+    Fault::PageFetched,
     Fault::AppendQueueFull,
     Fault::MoveStarted,
     Fault::MoveFinished,

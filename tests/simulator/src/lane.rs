@@ -11,8 +11,10 @@
 //! These steps take no time. The member calls `*_done` after a simulated delay, so a crash before that loses the work.
 //! [`annulus_core::flow`] makes the decisions, as in the server.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus_core::flow::{Admission, FlowControl, Incoming, payload};
 use annulus_core::id::{GroupId, RequestId};
@@ -20,7 +22,8 @@ use annulus_core::lane::{GroupWrite, Input, Inspection, Lane, Output, Refusal, R
 use annulus_core::map::Map;
 use annulus_core::partition;
 use annulus_core::recovery::JUMP;
-use annulus_core::replica::Replica;
+use annulus_core::replica::{self, Replica};
+use annulus_core::state::{State, TableId};
 use annulus_core::time::Instant;
 use annulus_storage::{
     self as storage, Checkpointed, Checkpointer, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Volume, Wal,
@@ -28,18 +31,23 @@ use annulus_storage::{
 use bytes::Bytes;
 
 use crate::faults::{Counters, Fault};
+use crate::rng::Rng;
 use crate::scenario::Scenario;
+use crate::slow::flood::Flood;
 
 /// Size of the records that an inspection reads per tick.
 const INSPECTED_BYTES_PER_TICK: usize = 32 << 10;
 /// Upper bound on the size of an entry without a payload.
 const SHORT_ENTRY_BYTES: usize = 16;
 
+/// Maximum number of reads in flight.
+const READ_THREADS: usize = 8;
+
 /// A fatal error of a lane.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Core(#[from] annulus_core::replica::Error),
+    Core(#[from] replica::Error),
     #[error(transparent)]
     Storage(#[from] storage::Error),
 }
@@ -64,6 +72,12 @@ pub struct LaneThreads {
     wal_work: Option<WalWork>,
     checkpoint: Option<(Frozen, Segment)>,
     inspections: Vec<Inspection>,
+    running_reads: usize,
+    /// Whether a read has ended since the last round.
+    has_read: bool,
+    flood: Flood,
+    /// CPU time of the last round.
+    busy_us: u64,
     reported_full: bool,
     rounds: u64,
     layering: u64,
@@ -128,6 +142,7 @@ impl LaneThreads {
         now: Instant,
     ) -> Self {
         let space = checkpointer.space();
+        lane.state().read_pool().limit(scenario.budgets().fetched_pages);
         Self {
             number,
             lanes: scenario.lanes,
@@ -145,6 +160,10 @@ impl LaneThreads {
             wal_work: None,
             checkpoint: None,
             inspections: Vec::new(),
+            running_reads: 0,
+            has_read: false,
+            flood: Flood::default(),
+            busy_us: 0,
             reported_full: false,
             rounds: 0,
             layering: 0,
@@ -171,6 +190,36 @@ impl LaneThreads {
             }
             _ => self.inbox.push(InboxMessage::Input(input)),
         }
+    }
+
+    /// Makes a tick due. With `is_flooded`, also queues the requests of a flood, for a partition that the lane leads if there is one.
+    pub fn push_tick(&mut self, now: Instant, is_flooded: bool) {
+        self.push(Input::Tick);
+        let partitions = self.lane.replicas().filter(|replica| is_flooded && replica.group() != GroupId::MAP);
+        if let Some(group) = partitions.max_by_key(|replica| replica.leads()).map(Replica::group) {
+            self.flood.requests(now, group).into_iter().for_each(|request| self.push(Input::Request(request)));
+        }
+    }
+
+    /// Returns and resets the CPU time of the last round, for which the next one waits.
+    pub fn take_busy_us(&mut self) -> u64 {
+        std::mem::take(&mut self.busy_us)
+    }
+
+    /// Returns the number of reads that start now.
+    pub fn begin_reads(&mut self) -> usize {
+        let started = self.lane.state().read_pool().waiting().min(READ_THREADS).saturating_sub(self.running_reads);
+        self.running_reads += started;
+        started
+    }
+
+    /// Completes one of the reads in flight.
+    pub fn read_done(&mut self, rng: &mut Rng) {
+        let pool = self.lane.state().read_pool();
+        pool.run_job(rng.index(pool.waiting().clamp(1, self.running_reads)));
+        self.running_reads -= 1;
+        self.has_read = true;
+        self.counters.add(Fault::PageFetched, 1);
     }
 
     /// Puts a newer map into the inbox.
@@ -241,11 +290,28 @@ impl LaneThreads {
 
     /// Whether the next round runs on the lane's own thread. Only that thread begins checkpoints.
     fn wakes_own_thread(&self) -> bool {
-        self.is_tick_due || self.flow.is_checkpoint_due()
+        self.is_tick_due || self.has_read || self.flow.is_checkpoint_due()
     }
 
-    /// Runs one round.
+    /// Runs one round. Panics if a request or an entry of a partition makes it wait for the disk.
     pub fn round(&mut self, now: Instant) -> Result<Output, Error> {
+        let blocking_reads = |lane: &Lane<LaneState>| lane.state().read_pool().blocking_reads();
+        let (before, reads) = (self.lane.state().is_cold().then(|| self.tables()), blocking_reads(&self.lane));
+        let output = self.run_round(now)?;
+        assert!(
+            blocking_reads(&self.lane) == reads || before != Some(self.tables()),
+            "a round has waited for the disk"
+        );
+        Ok(output)
+    }
+
+    /// Returns the table of each replica, and the progress of the map. A round that changes them may wait for the disk.
+    fn tables(&self) -> (Vec<TableId>, Option<u64>) {
+        let of_map = self.lane.replica(GroupId::MAP).map(|replica| replica.applied().index);
+        (self.lane.replicas().map(Replica::table).collect(), of_map)
+    }
+
+    fn run_round(&mut self, now: Instant) -> Result<Output, Error> {
         self.round_scheduled = false;
         self.rounds += 1;
         // In the server, a get waits for a round if a tick is due, or if another thread has locked the lane.
@@ -254,6 +320,7 @@ impl LaneThreads {
         }
         let takes = self.flow.takes_inputs() || self.is_tick_due && self.flow.takes_inputs_with_tick();
         let is_own_thread = self.wakes_own_thread();
+        self.has_read = false;
         let inputs = if takes { std::mem::take(&mut self.inbox) } else { Vec::new() };
         let drained_at = self.drained_at;
         self.drained_at = if takes { now } else { drained_at };
@@ -270,7 +337,9 @@ impl LaneThreads {
         }
         for message in inputs {
             self.input(now, message)?;
-            self.flow.count_replies(&mut self.lane);
+        }
+        if takes {
+            self.serve_requests(now)?;
         }
         if std::mem::take(&mut self.is_tick_due) {
             (self.ticked, self.drained_before_tick) = (now, drained_at);
@@ -301,11 +370,16 @@ impl LaneThreads {
 
     fn input(&mut self, now: Instant, message: InboxMessage) -> Result<(), Error> {
         match message {
-            InboxMessage::Input(Input::Request(Request { id, group, deadline, operation })) => {
-                match self.flow.admit_request(now, &self.lane, Incoming { group, operation, deadline, reply_to: id }) {
-                    Some(admission) => self.execute(now, admission)?,
-                    None => self.counters.add(Fault::WriteDelayed, 1),
+            InboxMessage::Input(Input::Request(Request { id, group, client, deadline, operation })) => {
+                if let Some(rejection) =
+                    self.flow.enqueue(now, Incoming { group, client, operation, deadline, reply_to: id })
+                {
+                    self.execute(now, rejection)?;
                 }
+            }
+            InboxMessage::Input(input @ Input::Cancel { request, .. }) => {
+                self.flow.cancel(request);
+                self.lane.step(now, input)?;
             }
             InboxMessage::Input(Input::Peer { from, message }) => match self.flow.admit_message(from, message) {
                 Some(admission) => self.execute(now, admission)?,
@@ -326,13 +400,16 @@ impl LaneThreads {
     }
 
     fn execute(&mut self, now: Instant, admission: Admission<RequestId>) -> Result<(), Error> {
-        match admission {
-            Admission::Request(Incoming { group, operation, deadline, reply_to: id }) => {
-                self.lane.step(now, Input::Request(Request { id, group, deadline, operation }))?;
-            }
-            Admission::Message { from, message } => self.lane.step(now, Input::Peer { from, message })?,
-            Admission::Rejected(id, refusal) => self.direct_replies.push((id, Reply::Refused(refusal))),
-        }
+        Ok(execute(now, &mut self.lane, admission, &mut self.direct_replies).map(drop)?)
+    }
+
+    fn serve_requests(&mut self, now: Instant) -> Result<(), Error> {
+        let time = Cell::new(now);
+        let delayed = self.flow.serve(now, &|| time.get(), &mut self.lane, |lane, admission| {
+            execute(now, lane, admission, &mut self.direct_replies).map(|took| time.set(time.get() + took))
+        })?;
+        self.counters.add(Fault::WriteDelayed, delayed);
+        self.busy_us = time.get().0 - now.0;
         Ok(())
     }
 
@@ -384,6 +461,7 @@ impl LaneThreads {
     pub fn end_round(&mut self, now: Instant) -> Result<Output, Error> {
         let mut output = self.flow.take_output(now, &|| now, &mut self.lane)?;
         output.replies.append(&mut self.direct_replies);
+        self.flood.take_replies(now, &mut output.replies);
         if self.lane.sends_snapshots_in(now).is_some() {
             output.sends.extend(self.lane.send_snapshots(now)?);
         }
@@ -513,4 +591,23 @@ impl LaneThreads {
             let _ = self.checkpointer.write(frozen, segment);
         }
     }
+}
+
+/// Executes a decision of the flow control, and returns its CPU time.
+fn execute(
+    now: Instant,
+    lane: &mut Lane<LaneState>,
+    admission: Admission<RequestId>,
+    rejections: &mut Vec<(RequestId, Reply)>,
+) -> Result<Duration, replica::Error> {
+    match admission {
+        Admission::Request(Incoming { group, client, operation, deadline, reply_to: id }) => {
+            let request = Request { id, group, client, deadline, operation };
+            let took = Flood::time_of(&request);
+            return lane.step(now, Input::Request(request)).map(|()| took);
+        }
+        Admission::Message { from, message } => lane.step(now, Input::Peer { from, message })?,
+        Admission::Rejected(id, refusal) => rejections.push((id, Reply::Refused(refusal))),
+    }
+    Ok(Duration::ZERO)
 }

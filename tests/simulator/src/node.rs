@@ -21,7 +21,7 @@ use annulus_core::frame::Ticket;
 use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item};
 use annulus_core::health::{Path, Rank};
 use annulus_core::id::{GroupId, MemberId, RequestId};
-use annulus_core::lane::{Input, Lane, LeaderChange, Operation, Output, Refusal, Reply, Request};
+use annulus_core::lane::{Client, Input, Lane, LeaderChange, Operation, Output, Refusal, Reply, Request};
 use annulus_core::map::Map;
 use annulus_core::map::level::MemberLevels;
 use annulus_core::membership;
@@ -61,6 +61,7 @@ const CHECK_ALL_EVERY: u64 = 64;
 
 /// Upper limit on the duration of any disk work, even on a slow disk.
 pub(super) const LONGEST_DISK_WORK_US: u64 = 2_000_000;
+const LONGEST_READ_US: u64 = 200_000;
 
 /// A member's clock, with a random offset and its own rate.
 #[derive(Debug, Clone, Copy)]
@@ -159,7 +160,7 @@ struct Waiting {
     group: GroupId,
     received: Instant,
     deadline: Instant,
-    /// Whether the request may wait for a lock, and is therefore cancelled when its client disconnects.
+    /// Whether the request is cancelled when its client disconnects.
     is_cancellable: bool,
 }
 
@@ -198,6 +199,7 @@ impl Member {
     /// A member with an empty disk.
     pub fn new(index: usize, scenario: &Scenario) -> Self {
         let disk = SimulatedDisk::default();
+        disk.set_cold(scenario.read_us.is_some());
         if !scenario.faults.is_empty() {
             disk.set_full(false);
         }
@@ -261,7 +263,7 @@ impl Member {
             log_budget: scenario.log_budget,
         };
         let now = self.clock.at(env.events.now());
-        let options = Options { cache_bytes: 256 << 10, wal_step_bytes: 16 << 10, wal_spares: 2 };
+        let options = Options { cache_bytes: scenario.cache_bytes, wal_step_bytes: 16 << 10, wal_spares: 2 };
         if self.map.is_none() && !scenario.needs_bootstrap && self.index < scenario.members {
             self.map = Some(Arc::clone(first));
         }
@@ -352,7 +354,8 @@ impl Member {
                 let tick = scenario.election_timeout / 10;
                 env.events.after(self.clock.real_us(tick), self.event(NodeEvent::Tick));
                 self.pass_levels();
-                self.lanes().iter_mut().for_each(|lane| lane.push(Input::Tick));
+                let is_flooded = matches!(self.slowness, Slowness::Flooded { until } if env.events.now() < until);
+                self.lanes().iter_mut().for_each(|lane| lane.push_tick(now, is_flooded));
                 let process = self.process.as_mut().expect("the member is running");
                 process.ticks += 1;
                 if process.ticks.is_multiple_of(HELLO_TICKS) {
@@ -378,6 +381,7 @@ impl Member {
                 self.check(lane, scenario)?;
             }
             NodeEvent::WalDone { lane } => self.wal_done(lane, scenario, env)?,
+            NodeEvent::ReadDone { lane } => self.lanes()[lane].read_done(&mut env.rng),
             NodeEvent::CheckpointDone { lane } => {
                 self.lanes()[lane].checkpoint_done()?;
                 let disk = self.disk.fingerprint();
@@ -416,7 +420,13 @@ impl Member {
     fn schedule_work(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) {
         let now = self.clock.at(env.events.now());
         let lane = &mut self.lanes()[number];
+        for _ in 0..lane.begin_reads() {
+            let delay = self.disk_time(scenario.read_us.clone().unwrap_or(10..=10), env).min(LONGEST_READ_US);
+            env.events.after(delay, self.event(NodeEvent::ReadDone { lane: number }));
+        }
+        let lane = &mut self.lanes()[number];
         if lane.schedule_round() {
+            let busy_us = lane.take_busy_us();
             let read_us = self.slowness.read_us().inspect(|_| self.calls().sensors.reads.begin(number, now));
             self.calls().sensors.rounds.begin(number, now);
             if matches!(self.slowness, Slowness::BusyRounds { .. }) {
@@ -424,7 +434,7 @@ impl Member {
             }
             let delay =
                 env.rng.within(10..=80) + read_us.unwrap_or_default() + self.slowness.round_us(env.events.now());
-            env.events.after(delay, self.event(NodeEvent::Round { lane: number }));
+            env.events.after(busy_us + delay, self.event(NodeEvent::Round { lane: number }));
         }
         let lane = &mut self.lanes()[number];
         if lane.begin_wal_work() {
@@ -514,7 +524,14 @@ impl Member {
             let keys = Operation::Scan { scan: scan_all(), consistency };
             let locks = Operation::ListLocks { scan: all_locks(), consistency };
             for operation in [keys, locks] {
-                process.submit_to_lane(now, group, Duration::from_secs(1), operation, ReplyTo::Probe { group });
+                process.submit_to_lane(
+                    now,
+                    group,
+                    Client::STORE,
+                    Duration::from_secs(1),
+                    operation,
+                    ReplyTo::Probe { group },
+                );
             }
         }
         for number in 0..self.lanes().len() {
@@ -534,15 +551,24 @@ impl Member {
     fn take_items(&mut self, now: Instant, from: usize, path: Path, items: Vec<Item>, env: &mut Environment) {
         for item in items {
             let process = self.process.as_mut().expect("the member is running");
+            let client = if let Item::ForwardFor(client, _) = item { client } else { Client::STORE };
             match item {
                 Item::Group(message) => {
                     let lane = process.lane_of(message.group);
                     lane.push(Input::Peer { from: member_id(from), message });
                 }
-                Item::Forward(Forward { ticket, group, timeout_ms, operation }) => {
+                Item::Forward(forward) | Item::ForwardFor(_, forward) => {
+                    let Forward { ticket, group, timeout_ms, operation } = forward;
                     let reply_to = ReplyTo::Member { peer: from, ticket };
                     process.count_waits(group, &operation, env);
-                    process.submit_to_lane(now, group, Duration::from_millis(timeout_ms.into()), operation, reply_to);
+                    process.submit_to_lane(
+                        now,
+                        group,
+                        client,
+                        Duration::from_millis(timeout_ms.into()),
+                        operation,
+                        reply_to,
+                    );
                 }
                 Item::Forwarded { ticket, reply } => {
                     if let Some(attempt) = ticket.number_in(process.life) {
@@ -646,8 +672,8 @@ impl Member {
                     Reply::Locks { locks, .. } => {
                         env.probed.push(Probed { member, life, group, contents: Contents::Locks(locks) })
                     }
-                    Reply::Refused(Refusal::NoReplica) => {}
-                    Reply::Refused(Refusal::TimedOut) if waiting.deadline < self.clock.at(env.events.now()) => {}
+                    Reply::Refused(Refusal::NoReplica | Refusal::Busy) => {}
+                    Reply::Refused(Refusal::TimedOut) if waiting.deadline <= self.clock.at(env.events.now()) => {}
                     Reply::Refused(Refusal::NotLeader { .. }) if self.phase != Phase::Normal => {}
                     Reply::Refused(Refusal::NotLeader { .. }) if process.lanes[0].lane.rank() == Rank::Hung => {}
                     other => unreachable!("unexpected reply to a stale scan: {other:?}"),
@@ -689,6 +715,7 @@ impl Process {
         &mut self,
         now: Instant,
         group: GroupId,
+        client: Client,
         timeout: Duration,
         operation: Operation,
         reply_to: ReplyTo,
@@ -696,12 +723,12 @@ impl Process {
         self.requests += 1;
         let id = RequestId(self.requests);
         let deadline = now + timeout;
-        let is_cancellable = operation.waits_for_lock();
+        let is_cancellable = operation.ends_with_client();
         self.waiting.insert(id, Waiting { reply_to, group, received: now, deadline, is_cancellable });
-        self.lane_of(group).push(Input::Request(Request { id, group, deadline, operation }));
+        self.lane_of(group).push(Input::Request(Request { id, group, client, deadline, operation }));
     }
 
-    /// Cancels a lock wait, unless the lane has already replied.
+    /// Cancels a request, unless the lane has already replied.
     pub(super) fn cancel(&mut self, reply_to: ReplyTo, env: &mut Environment) {
         let is_match = |waiting: &Waiting| waiting.reply_to == reply_to && waiting.is_cancellable;
         let found = self.waiting.iter().find(|(_, waiting)| is_match(waiting));

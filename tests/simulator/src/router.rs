@@ -7,6 +7,7 @@ use annulus_core::frame::{self, FrameWriter, Item, Ticket};
 use annulus_core::health::{Path, Rank};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Input, Operation, Reply};
+use annulus_core::map::level::SHARES_LEVEL;
 use annulus_core::routing::{NOT_SENT, Next, REPLY_GRACE, Route, View, reply_for_lost_link, reply_for_timeout};
 use bytes::Bytes;
 
@@ -77,7 +78,14 @@ impl Member {
         if is_reachable && target == own {
             process.count_waits(call.group, &call.operation, env);
             let operation = env.meter.run(|| call.operation.clone());
-            process.submit_to_lane(now, call.group, timeout, operation, ReplyTo::Call { attempt });
+            process.submit_to_lane(
+                now,
+                call.group,
+                call.caller.client(),
+                timeout,
+                operation,
+                ReplyTo::Call { attempt },
+            );
         } else if !is_reachable || !self.forward(target, attempt, &call, timeout, env) {
             self.after(OWN_REPLY_DELAY, NodeEvent::Router(RouterEvent::NotSent { attempt }), env);
         }
@@ -89,7 +97,8 @@ impl Member {
         let ticket = Ticket { life: self.life, number: attempt };
         let timeout_ms = u32::try_from(timeout.as_millis()).expect("in range");
         let mut writer = env.meter.run(FrameWriter::default);
-        env.meter.run(|| writer.push_forward(ticket, call.group, timeout_ms, &call.operation));
+        let client = self.map.as_ref().filter(|map| map.level >= SHARES_LEVEL).map(|_| call.caller.client());
+        env.meter.run(|| writer.push_forward(client, ticket, call.group, timeout_ms, &call.operation));
         // A member does not always notice a cut.
         self.send(members_index(to), writer, FrameKind::Forward, env) != Delivery::Unreachable || env.rng.chance(500)
     }
@@ -185,7 +194,7 @@ impl Member {
     /// Cancels the lock wait of a disconnected client, locally or at the member to which it was forwarded.
     pub(crate) fn on_disconnect(&mut self, client: usize, attempt: u64, env: &mut Environment) {
         let is_match =
-            |call: &Call| call.caller == Caller::Client { client, attempt } && call.operation.waits_for_lock();
+            |call: &Call| call.caller == Caller::Client { client, attempt } && call.operation.ends_with_client();
         let Some((attempt, call)) = self.calls().open.extract_if(.., |_, call| is_match(call)).next() else { return };
         match call.target {
             Some(target) if target == self.id() => {

@@ -162,6 +162,10 @@ pub struct Scenario {
     pub latency_us: (u64, u64),
     /// Duration of a WAL sync.
     pub sync_us: RangeInclusive<u64>,
+    /// Duration of a read. With `None`, the kernel's cache has all pages.
+    pub read_us: Option<RangeInclusive<u64>>,
+    /// Size of the cache of a lane.
+    pub cache_bytes: usize,
     /// Duration of a checkpoint.
     pub checkpoint_us: RangeInclusive<u64>,
     /// Time to persist a map.
@@ -225,6 +229,8 @@ impl Scenario {
             sync_us: *rng.pick(&[200, 1000])..=*rng.pick(&[1000, 10_000]),
             checkpoint_us: 2 * MILLI..=*rng.pick(&[20, 200, 1000]) * MILLI,
             map_write_us: 500..=*rng.pick(&[20, 20, 500]) * MILLI,
+            read_us: None,
+            cache_bytes: 256 << 10,
             check_every: 1,
             limits: Limits {
                 overlay_bytes: overlay,
@@ -247,6 +253,10 @@ impl Scenario {
         scenario.draw_damage(profile, rng);
         // A few small writes fill the smallest budget. With the largest, inputs wait only for checkpoints.
         scenario.proposed_bytes = scenario.proposed_bytes.max(*rng.pick(&[1 << 10, 8 << 10, 1 << 20, 1 << 20]));
+        if rng.chance(if profile == Profile::General { 500 } else { 250 }) {
+            scenario.read_us = Some(50..=*rng.pick(&[200, 2000, 10_000]));
+            scenario.cache_bytes = *rng.pick(&[0, 4 << 10, 16 << 10]);
+        }
         scenario
     }
 
@@ -312,6 +322,8 @@ impl Scenario {
             pause_us: 0..=0,
             lag_us: 0,
             cut_us: 0..=0,
+            read_us: None,
+            cache_bytes: 256 << 10,
             election_timeout: Duration::from_millis(1000),
             log_budget: LogBudget::default(),
             latency_us: (30, 60),

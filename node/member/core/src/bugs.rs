@@ -180,10 +180,16 @@ pub enum Bug {
     KeyspaceWatchGap,
     /// A watch of a keyspace receives a revision twice.
     KeyspaceWatchRepeat,
+    /// A read that has waited for the disk ignores the writes since the last checkpoint.
+    LateReadMissesWrites,
+    /// A renewal waits behind the other requests of its client.
+    RenewalStarved,
+    /// A lane serves the requests of all clients in the order of their arrival.
+    ClientsShareOneQueue,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 67] = [
+pub const ALL: [(&str, Bug); 70] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -251,6 +257,9 @@ pub const ALL: [(&str, Bug); 67] = [
     ("no-relay", Bug::NoRelay),
     ("keyspace-watch-gap", Bug::KeyspaceWatchGap),
     ("keyspace-watch-repeat", Bug::KeyspaceWatchRepeat),
+    ("late-read-misses-writes", Bug::LateReadMissesWrites),
+    ("renewal-starved", Bug::RenewalStarved),
+    ("clients-share-one-queue", Bug::ClientsShareOneQueue),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -31,10 +31,10 @@ use crate::codec::{Codec, Error, Reader, Result, Writer, encodings};
 use crate::health::Vitals;
 use crate::map::level;
 use crate::message::PeerMessage;
-use crate::request::{Operation, Reply};
+use crate::request::{Client, Operation, Reply};
 
 /// Id of a forwarded request, returned with its response. It is unique across restarts of the sender.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket {
     /// Random id of the sending process.
     pub life: u64,
@@ -64,6 +64,7 @@ pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
 const USUAL_ITEM_BYTES: usize = 128;
 const MAX_RESERVED_ITEMS: usize = 64;
 const FORWARD: u8 = 3;
+const FORWARD_FOR: u8 = 15;
 
 /// An element of a frame's payload.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,6 +74,8 @@ pub enum Item {
     /// A message between two replicas of a group.
     Group(PeerMessage),
     Forward(Forward),
+    /// Like `Forward`, with the client whose share it uses.
+    ForwardFor(Client, Forward),
     /// Concerns only its own connection, and is never relayed.
     Claim(Claim),
     /// The response to the `Forward` with this ticket.
@@ -151,10 +154,21 @@ encodings! {
         11 => Relay { to: MemberId, frame: Bytes },
         12 => Relayed { from: MemberId, frame: Bytes },
         14 => Claim(claim: Claim), // From format level 16.
+        FORWARD_FOR => ForwardFor(client: Client, forward: Forward), // From format level 16.
     }
     struct Hello { cluster: ClusterId, from: MemberId, to: MemberId, epoch: u64 }
     struct Ticket { life: u64, number: u64 }
     struct Advertised { client_address: String, peer_address: String, admin_address: String }
+}
+
+impl Codec for Client {
+    fn write(writer: &mut Writer, client: &Self) {
+        writer.u64(client.0);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self> {
+        reader.u64().map(Self)
+    }
 }
 
 impl Codec for Forward {
@@ -216,9 +230,17 @@ impl FrameWriter {
         self.writer.len()
     }
 
-    /// Adds an [`Item::Forward`]. The caller keeps the operation for a retry.
-    pub fn push_forward(&mut self, ticket: Ticket, group: GroupId, timeout_ms: u32, operation: &Operation) {
-        self.writer.u8(FORWARD);
+    /// Adds an [`Item::Forward`], or with a client an [`Item::ForwardFor`]. The caller keeps the operation for a retry.
+    pub fn push_forward(
+        &mut self,
+        client: Option<Client>,
+        ticket: Ticket,
+        group: GroupId,
+        timeout_ms: u32,
+        operation: &Operation,
+    ) {
+        self.writer.u8(if client.is_some() { FORWARD_FOR } else { FORWARD });
+        client.inspect(|client| Client::write(&mut self.writer, client));
         write_forward(&mut self.writer, ticket, group, timeout_ms, operation);
     }
 
@@ -254,7 +276,8 @@ pub fn read_relayed(frame: &Bytes) -> Result<Vec<Item>> {
     for item in &mut items {
         match item {
             Item::Group(message) => message.detach(length),
-            Item::Forward(_) | Item::Forwarded { .. } | Item::Cancel { .. } | Item::Map(_) | Item::Vitals(_) => {}
+            Item::Forward(_) | Item::ForwardFor(..) | Item::Forwarded { .. } | Item::Cancel { .. } => {}
+            Item::Map(_) | Item::Vitals(_) => {}
             _ => return Err(invalid()),
         }
     }

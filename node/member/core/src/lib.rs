@@ -3,7 +3,7 @@
 //! ```text
 //!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message, recovery ◀─ replica ◀─ lane        a ◀─ b: b imports a
 //!                   └─ partition ─┘
-//!  below partition: changes (for watches); below replica: health (slow members and broken links)
+//!  below partition: changes (for watches), state and fetch (records); below replica: health (slow members); below lane: shares
 //!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment,
 //!  keyspace_watch, listing, routing (the target and the retries of a request), flow (admission and checkpoints of a lane), membership
 //! ```
@@ -23,6 +23,7 @@ pub mod bugs;
 pub mod changes;
 pub mod clones;
 pub mod codec;
+pub mod fetch;
 pub mod flow;
 #[cfg(test)]
 mod format_tests;
@@ -44,6 +45,7 @@ pub mod replica;
 pub mod request;
 pub mod ring;
 pub mod routing;
+pub mod shares;
 pub mod state;
 pub mod time;
 pub mod txn;

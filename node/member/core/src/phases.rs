@@ -5,7 +5,7 @@
 //!           └──────── holds ────────┘                 └────────── disk ─────────┘ └──────── consensus ───────┘
 //! ```
 //!
-//! A read that is served in its first round has waited only for the disk. Any other read has waited for a confirmation of its leader.
+//! The time of a read counts for the disk if it has one round or a fetch. Any other read has waited for a confirmation of its leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,11 +25,12 @@ pub struct Phases {
     pub consensus_us: u32,
 }
 
-/// A transaction has started or stopped to block a request.
+/// The start or the end of the wait for a transaction, or the start of a wait for the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
     Started,
     Ended,
+    Fetch,
 }
 
 /// The times of a lane's pending requests. Their ids must be small numbers, because they index a list.
@@ -46,6 +47,7 @@ struct Times {
     /// The end of its last hold, or else its start.
     released: Instant,
     is_held: bool,
+    has_fetched: bool,
     is_write: bool,
     /// The last round that was written before the request was released.
     after_round: u64,
@@ -74,7 +76,15 @@ impl Phases {
 impl Stopwatch {
     /// Starts the time of a request. `written` is the last round with writes.
     pub fn start(&mut self, now: Instant, request: RequestId, is_write: bool, written: u64) {
-        let times = Times { started: now, released: now, is_held: false, is_write, after_round: written, synced: None };
+        let times = Times {
+            started: now,
+            released: now,
+            is_held: false,
+            has_fetched: false,
+            is_write,
+            after_round: written,
+            synced: None,
+        };
         if self.requests.len() <= index(request) {
             self.requests.resize(index(request) + 1, times);
         }
@@ -85,6 +95,10 @@ impl Stopwatch {
     /// Notes the start or the end of a hold in the round after `written`.
     pub fn hold(&mut self, now: Instant, request: RequestId, hold: Hold, written: u64) {
         let times = &mut self.requests[index(request)];
+        if hold == Hold::Fetch {
+            times.has_fetched = true;
+            return;
+        }
         *times = Times { released: now, is_held: hold == Hold::Started, after_round: written, synced: None, ..*times };
         self.await_sync(request);
     }
@@ -118,7 +132,7 @@ impl Stopwatch {
             _ if times.is_held => now,
             Some(synced) if times.is_write => synced,
             None if times.is_write => now,
-            _ if released == began => now,
+            _ if released == began || times.has_fetched => now,
             _ => released,
         };
         let [holds_us, disk_us, consensus_us] =

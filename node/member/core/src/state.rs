@@ -2,13 +2,15 @@
 //!
 //! Partitions and the map access their records through [`State`], which can be an overlay over redb, a simulated disk
 //! or a [`MemoryState`]. Writes cannot fail, because they go to memory until the next checkpoint, and the WAL already
-//! has their entries. Reads can fail if the disk is damaged.
+//! has their entries. Reads can fail if the disk is damaged, or in an [attempt](crate::fetch).
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use annulus_types::id::GroupId;
 use bytes::Bytes;
+
+use crate::fetch::Attempts;
 
 /// Identifies the records of one group in one generation. A snapshot is received into the next generation, which then
 /// replaces the current one atomically.
@@ -55,9 +57,21 @@ pub struct Error {
 pub type Visit<'a, T = [u8]> = &'a mut dyn FnMut(&[u8], &T) -> ControlFlow<()>;
 
 /// The records of a lane's groups. Synchronous; the caller is the only writer. No key may start with the byte 0xff.
-pub trait State {
+pub trait State: Attempts {
     /// Returns the current record under `key`.
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error>;
+    /// Adds the missing pages of a record to the current attempt. It does nothing outside one.
+    fn read_ahead(&self, _table: TableId, _key: &[u8]) {}
+    /// Lets the remaining reads of an attempt wait. They still find its fetched pages.
+    fn allow_waiting(&self) {}
+    /// Whether reads have recently waited for the disk.
+    fn is_cold(&self) -> bool {
+        false
+    }
+    /// Whether there is memory for pages that no work needs yet.
+    fn may_read_ahead(&self) -> bool {
+        true
+    }
     /// Inserts or replaces a record.
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes);
     /// Like [`State::put`], for a key that has no record. It saves the search for one.
@@ -98,7 +112,7 @@ pub trait State {
 }
 
 /// An immutable view of a table, from which a snapshot is streamed.
-pub trait View: Send {
+pub trait View: Attempts + Send {
     /// Visits the records with `from <= key` in key order.
     fn range(&self, from: &[u8], visit: Visit<'_>) -> Result<(), Error>;
 }
@@ -129,6 +143,8 @@ impl MemoryState {
         self.damage(table).map_or_else(|| Ok(self.tables.get(&table)), error)
     }
 }
+
+impl Attempts for MemoryState {}
 
 impl State for MemoryState {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error> {
@@ -178,6 +194,8 @@ impl State for MemoryState {
 }
 
 struct MemoryView(BTreeMap<Bytes, Bytes>);
+
+impl Attempts for MemoryView {}
 
 impl View for MemoryView {
     fn range(&self, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {

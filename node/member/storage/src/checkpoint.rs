@@ -57,6 +57,8 @@ const CHECKPOINTS_TO_FREE: u8 = 2;
 pub struct Checkpointer {
     pub(super) database: Arc<Database>,
     pub(super) store: Arc<StoreFile>,
+    /// As of the last checkpoint.
+    pub(super) tables: Tables,
     pub(super) damages: Damages,
     pub(super) metadata: Metadata,
     pub(super) pacing_bypass: PacingBypass,
@@ -104,7 +106,14 @@ impl Checkpointer {
         let is_short_of_space = self.volume.is_short_of_space();
         let Frozen { overlay, allows_pieces } = frozen;
         let (database, store, before) = (&self.database, &self.store, self.store.written_bytes());
-        let commit = Commit { database, store, damages: &mut self.damages, is_short_of_space, allows_pieces };
+        let commit = Commit {
+            database,
+            store,
+            tables: &self.tables,
+            damages: &mut self.damages,
+            is_short_of_space,
+            allows_pieces,
+        };
         self.metadata =
             commit.run(&overlay, metadata).map_err(|source| Error::store("checkpoint", &store.path, source))?;
         let written_bytes = self.store.written_bytes() - before;
@@ -126,8 +135,9 @@ impl Checkpointer {
             Recent { until_free: 0, .. } => FollowUp::NotNeeded,
             Recent { .. } => FollowUp::Useful,
         };
-        let tables = Tables::open(&self.database, &self.store, &mut self.damages, self.metadata.has_pieces)?;
-        Ok(Checkpointed { tables, segment, number: metadata.checkpoint, follow_up })
+        self.tables = Tables::open(&self.database, &self.store, &mut self.damages, self.metadata.has_pieces)?;
+        let (tables, replaced) = (self.tables.clone(), std::mem::take(&mut *self.store.checkpoint_reads()).replaced);
+        Ok(Checkpointed { tables, replaced, segment, number: metadata.checkpoint, follow_up })
     }
 
     /// Releases unused pages if there are many more than the next checkpoints need.

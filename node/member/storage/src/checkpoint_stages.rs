@@ -35,6 +35,8 @@ pub struct Segment {
 #[derive(Debug)]
 pub struct Checkpointed {
     pub(super) tables: Tables,
+    /// The offsets of cached pages that only the earlier tables have.
+    pub(super) replaced: Vec<u64>,
     pub(super) segment: Segment,
     pub(super) number: u64,
     pub(super) follow_up: FollowUp,

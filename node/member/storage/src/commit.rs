@@ -11,11 +11,13 @@ use std::sync::Arc;
 use annulus_core::state::TableId;
 use redb::{Database, Error, TableDefinition, TableHandle, WriteTransaction};
 
+use super::old_pages::OldPages;
 use super::overlay::{Overlay, OverlayTable};
+use super::pieces::is_large;
 use super::store::{Damaged, Metadata};
 use super::store_file::{Reading, StoreFile};
 use super::table_writer::{TableWriter, is_damaged};
-use super::tables::{Damages, table_name};
+use super::tables::{Damages, Tables, table_name};
 
 /// Prefix of the name of the table that is kept as evidence.
 const EVIDENCE_PREFIX: &str = "evidence.";
@@ -24,6 +26,7 @@ const EVIDENCE_PREFIX: &str = "evidence.";
 pub(super) struct Commit<'a> {
     pub(super) database: &'a Database,
     pub(super) store: &'a StoreFile,
+    pub(super) tables: &'a Tables,
     pub(super) damages: &'a mut Damages,
     pub(super) is_short_of_space: bool,
     pub(super) allows_pieces: bool,
@@ -47,6 +50,7 @@ impl Commit<'_> {
                 continue;
             }
             metadata.write(&transaction, &damaged)?;
+            self.store.checkpoint_reads().is_committing = true;
             transaction.commit()?;
             self.damages.retain(|table, _| !is_cleared(overlay, *table));
             return Ok(metadata);
@@ -107,7 +111,9 @@ impl Commit<'_> {
         }
         let name = table_name(table);
         let writer = TableWriter::new(transaction.open_table(definition(&name))?, damage);
-        let write = || writer.write(changes, self.allows_pieces);
+        let stored = self.tables.get(table).map(AsRef::as_ref);
+        let old_pages = |selects: fn(&[u8], &[u8]) -> bool| OldPages::new(self.store, stored, changes, selects);
+        let write = || writer.write(changes, self.allows_pieces.then(|| old_pages(is_large)), old_pages(|_, _| true));
         match damage {
             Some(damage) => Reading::Table(Arc::clone(damage)).during(write),
             None => write(),

@@ -17,6 +17,7 @@ use rustix::{fs::FallocateFlags, io::Errno};
 use super::disk::write_zeros;
 use super::disk::{Disk, DiskFile, Space};
 use super::error::{Error, Result};
+use super::kernel_cache::KernelCache;
 use super::volume::Volume;
 
 /// Retry interval on a full disk.
@@ -74,13 +75,13 @@ fn sync_names(directory: &Path) -> io::Result<()> {
 impl Disk for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.root.join(name))?;
-        Ok(Box::new(OpenFile(file)))
+        Ok(Box::new(OpenFile { file, cache: KernelCache::new() }))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let path = self.root.join(name);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        Ok(Box::new(OpenFile(file)))
+        Ok(Box::new(OpenFile { file, cache: KernelCache::new() }))
     }
 
     fn create_directory(&self, name: &str) -> io::Result<()> {
@@ -131,37 +132,54 @@ impl Disk for Directory {
 }
 
 #[derive(Debug)]
-struct OpenFile(File);
+struct OpenFile {
+    file: File,
+    cache: KernelCache,
+}
 
 impl DiskFile for OpenFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        self.cache.read(&self.file, offset, buffer)
+    }
+
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.cache.try_read(&self.file, offset, buffer)
+    }
+
+    fn is_cold(&self) -> bool {
+        self.cache.is_cold()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn expect_random_reads(&self) {
+        // After an error, the kernel only reads more than needed.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::Random);
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file.write_all_at(bytes, offset)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     /// Safe Rust has no call that only starts writeback, so this also waits for it.
     fn relieve(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     #[cfg(target_os = "linux")]
     fn allocate(&self, len: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len) {
+        match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(self, 0, len),
             allocated => Ok(allocated?),
         }
@@ -170,7 +188,7 @@ impl DiskFile for OpenFile {
     #[cfg(target_os = "linux")]
     fn release(&self, bytes: Range<u64>) -> io::Result<()> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        match rustix::fs::fallocate(&self.0, flags, bytes.start, bytes.end - bytes.start) {
+        match rustix::fs::fallocate(&self.file, flags, bytes.start, bytes.end - bytes.start) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
             released => Ok(released?),
         }
@@ -178,10 +196,10 @@ impl DiskFile for OpenFile {
 
     #[cfg(target_os = "linux")]
     fn read_device_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        super::direct::read_at(&self.0, offset, buffer)
+        super::direct::read_at(&self.file, offset, buffer)
     }
 
     fn stored_len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.blocks() * BLOCK_BYTES)
+        Ok(self.file.metadata()?.blocks() * BLOCK_BYTES)
     }
 }

@@ -83,6 +83,16 @@ pub trait DiskFile: Debug + Send + Sync {
     fn read_device_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, buffer)
     }
+    /// Like [`Self::read_at`], but never waits for the device. Returns whether it has filled `buffer`.
+    fn read_cached_at(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
+        false
+    }
+    /// Whether reads have recently reached the device.
+    fn is_cold(&self) -> bool {
+        true
+    }
+    /// Stops the operating system from reading the neighbours of each page.
+    fn expect_random_reads(&self) {}
     /// Returns the allocated size, which is less than the length for a sparse file.
     fn stored_len(&self) -> io::Result<u64> {
         self.len()

@@ -1,7 +1,7 @@
 //! A member's storage: a WAL, an in-memory overlay and a redb file for each lane, and the volume's identity.
 //!
 //! The API is synchronous. A member's threads and the simulator use the same code, the simulator with its own [`Disk`].
-//! This crate has no clock, network or Raft logic. The caller decides when to sync, freeze and checkpoint.
+//! This crate has no threads, network or Raft logic. The caller decides when to sync, freeze and checkpoint, and runs the [`ReadPool`].
 //!
 //! ```text
 //!            Writes ─▶ Wal ───────────── wal-… ──┐ replay
@@ -19,7 +19,10 @@
 //! - No WAL segment is deleted before its checkpoint is durable.
 //! - No byte from the disk is used before it was verified.
 
+mod attempt;
+mod cached_tree;
 mod checkpoint;
+mod checkpoint_reads;
 mod checkpoint_stages;
 mod checksums;
 mod commit;
@@ -33,13 +36,17 @@ mod error;
 mod free_pages;
 mod holes;
 mod identity;
+mod kernel_cache;
 #[cfg(test)]
 mod memory_disk;
+mod old_pages;
 mod options;
 mod overlay;
 mod overlay_key;
 mod page;
+mod page_cache;
 mod pieces;
+mod read_pool;
 mod seal;
 #[cfg(test)]
 mod space_tests;
@@ -66,6 +73,7 @@ pub use self::disk::{Disk, DiskFile, Space};
 pub use self::error::{Error, Result};
 pub use self::identity::{Identity, IdentityFile, Mark};
 pub use self::options::Options;
+pub use self::read_pool::ReadPool;
 pub use self::state::LaneState;
 pub use self::store_file::PacingBypass;
 pub use self::tree::pages_in_use;
@@ -118,10 +126,11 @@ pub fn open_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, options: &
     let damaged = damaged.into_iter().filter_map(|(name, reason)| Some((parse_table_name(&name)?, reason)));
     let mut damages: Damages = damaged.map(|(table, reason)| (table, Arc::new(reason.into()))).collect();
     let tables = Tables::open(&database, &store, &mut damages, metadata.has_pieces)?;
-    let state = LaneState::new(tables);
+    let state = LaneState::new(tables.clone(), &store);
     let volume = Volume::of(disk);
     let (reusable, recent) = (0, Recent::default());
-    let checkpointer = Checkpointer { database, store, damages, metadata, pacing_bypass, volume, reusable, recent };
+    let checkpointer =
+        Checkpointer { database, store, tables, damages, metadata, pacing_bypass, volume, reusable, recent };
     Ok(OpenedLane { state, wal, checkpointer, replay: rounds, mark: found })
 }
 

@@ -3,7 +3,7 @@
 /// Storage settings of a lane.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// Size of redb's page cache.
+    /// Size of the cache of pages.
     pub cache_bytes: usize,
     /// WAL segments are preallocated in steps of this size.
     pub wal_step_bytes: u64,

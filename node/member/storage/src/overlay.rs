@@ -16,6 +16,7 @@ use annulus_core::bugs::{Bug, planted};
 use annulus_core::state::{Error, TableId, Visit};
 use bytes::Bytes;
 
+use super::attempt::Attempt;
 use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
 use super::tables::{StoredTable, Tables};
 
@@ -182,6 +183,7 @@ pub(super) struct Layers<'a> {
     newer: Option<&'a OverlayTable>,
     older: Option<&'a OverlayTable>,
     stored: Option<&'a StoredTable>,
+    attempt: &'a Attempt,
     /// Whether [`Layers::range`] reads stored pages from the disk even if they are cached.
     pub(super) reads_disk: bool,
 }
@@ -192,11 +194,13 @@ impl<'a> Layers<'a> {
         newer: Option<&'a OverlayTable>,
         older: Option<&'a OverlayTable>,
         stored: Option<&'a StoredTable>,
+        attempt: &'a Attempt,
     ) -> Self {
+        let newer = newer.filter(|_| !(planted(Bug::LateReadMissesWrites) && attempt.is_repeated()));
         let (newer, older) = if planted(Bug::OverlayMergedInWrongOrder) { (older, newer) } else { (newer, older) };
         let older = older.filter(|_| !newer.is_some_and(|changes| changes.cleared));
         let cleared = [newer, older].into_iter().flatten().any(|changes| changes.cleared);
-        Self { newer, older, stored: stored.filter(|_| !cleared), reads_disk: false }
+        Self { newer, older, stored: stored.filter(|_| !cleared), attempt, reads_disk: false }
     }
 
     pub(super) fn damage(&self) -> Option<&'a str> {
@@ -204,25 +208,33 @@ impl<'a> Layers<'a> {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let wanted = BorrowedKey::new(key);
-        for changes in [self.newer, self.older].into_iter().flatten() {
-            if let Some(value) = changes.records.get::<dyn Lookup>(&wanted) {
-                return Ok(value.clone());
-            }
+        match self.change(key) {
+            Some(value) => Ok(value.clone()),
+            None => self.stored.map_or(Ok(None), |stored| stored.get(self.attempt, key)),
         }
-        self.stored.map_or(Ok(None), |stored| stored.get(key))
+    }
+
+    pub(super) fn read_ahead(&self, key: &[u8]) {
+        if let Some(stored) = self.stored.filter(|_| self.attempt.has_room() && self.change(key).is_none()) {
+            stored.read_ahead(self.attempt, key);
+        }
+    }
+
+    fn change(&self, key: &[u8]) -> Option<&'a Option<Bytes>> {
+        let wanted = BorrowedKey::new(key);
+        [self.newer, self.older].into_iter().flatten().find_map(|changes| changes.records.get::<dyn Lookup>(&wanted))
     }
 
     pub(super) fn range(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error> {
         let read = |stored: &StoredTable, merge: Visit<'_>| match to {
             None if self.reads_disk => stored.range_on_disk(from, merge),
-            _ => stored.range(from, to, merge),
+            _ => stored.range(self.attempt, from, to, merge),
         };
         self.merge(from, to, |value| &value[..], read, visit)
     }
 
     pub(super) fn sizes(&self, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> Result<(), Error> {
-        self.merge(from, Some(to), Bytes::len, |stored, merge| stored.sizes(from, to, merge), visit)
+        self.merge(from, Some(to), Bytes::len, |stored, merge| stored.sizes(self.attempt, from, to, merge), visit)
     }
 
     /// Visits the records that `read` finds, and the changes. `convert` gives a changed value the form of a stored one.

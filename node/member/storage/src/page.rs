@@ -79,6 +79,11 @@ pub(super) fn offset_of(order: u32, region: u64, index: u64) -> u64 {
 }
 
 impl Link {
+    /// Returns the size of the page.
+    pub(super) fn len(self) -> usize {
+        usize::try_from(self.bytes).expect("a verified page fits into memory")
+    }
+
     fn read(number: &[u8], checksum: &[u8], layout: Layout) -> Option<Self> {
         let number = u64_at(number, 0)?;
         let order = u32::try_from(number >> 59).ok()?;
@@ -129,7 +134,12 @@ impl<'a> Page<'a> {
 
     /// Returns the number of the first key that is not less than `key`, or the number of keys.
     pub(super) fn position(&self, key: &[u8]) -> usize {
-        (0..self.keys).find(|at| self.key(*at).is_none_or(|found| found >= key)).unwrap_or(self.keys)
+        let (mut low, mut high) = (0, self.keys);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.key(middle).is_some_and(|found| found < key) { low = middle + 1 } else { high = middle }
+        }
+        low
     }
 
     /// Returns a value of a leaf.

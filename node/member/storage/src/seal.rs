@@ -1,4 +1,4 @@
-//! The checksum that follows each stored value. It covers the key too, and also protects the value in redb's cache.
+//! The checksum that follows each stored value. It covers the key too, and also protects the value in the cache.
 
 /// Bytes of the checksum after each value.
 pub(super) const CHECKSUM_BYTES: usize = 4;

@@ -10,14 +10,21 @@
 
 use std::sync::Arc;
 
+use annulus_core::fetch::{Attempts, Fetch};
 use annulus_core::map::level::LARGE_STORE_LEVEL;
 use annulus_core::state::{Error, State, TableId, View, Visit};
 use bytes::Bytes;
 
+use super::attempt::Attempt;
 use super::checkpoint_stages::{Checkpointed, Frozen};
 use super::overlay::{Layers, Overlay, OverlayTable};
 use super::pieces::is_reserved;
+use super::read_pool::ReadPool;
+use super::store_file::StoreFile;
 use super::tables::{StoredTable, Tables};
+
+/// Number of pages that a snapshot fetches after a missing one. They fill about one chunk.
+const VIEW_WINDOW: usize = 32;
 
 /// The records of a lane.
 #[derive(Debug)]
@@ -25,13 +32,21 @@ pub struct LaneState {
     active: Overlay,
     frozen: Option<Arc<Overlay>>,
     stored: Tables,
+    store: Arc<StoreFile>,
+    attempt: Attempt,
     /// Set from the format level at which a member can no longer be rolled back to a release without [pieces](super::pieces).
     allows_pieces: bool,
 }
 
 impl LaneState {
-    pub(super) fn new(stored: Tables) -> Self {
-        Self { active: Overlay::default(), frozen: None, allows_pieces: stored.has_pieces, stored }
+    pub(super) fn new(stored: Tables, store: &Arc<StoreFile>) -> Self {
+        let (store, attempt) = (Arc::clone(store), Attempt::new(&store.pool, 0));
+        Self { active: Overlay::default(), frozen: None, allows_pieces: stored.has_pieces, stored, store, attempt }
+    }
+
+    /// Returns the queue of the reads that the runtime must run.
+    pub fn read_pool(&self) -> &Arc<ReadPool> {
+        &self.store.pool
     }
 
     /// Returns an upper bound on the disk space that the active overlay's records need, before redb frees any pages.
@@ -74,13 +89,20 @@ impl LaneState {
     pub fn checkpointed(&mut self, checkpointed: Checkpointed) -> Frozen {
         let overlay = self.frozen.take().expect("a checkpoint has a frozen overlay");
         self.stored = checkpointed.tables;
+        checkpointed.replaced.into_iter().for_each(|offset| self.store.cache.remove(offset));
         Frozen { overlay, allows_pieces: self.allows_pieces }
     }
 
     fn frozen_view(&self, table: TableId, reads_disk: bool) -> Box<dyn View> {
         let (active, stored) = (self.active.tables.get(&table).cloned(), self.stored.get(table).cloned());
         let frozen = self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&table)).cloned();
-        Box::new(FrozenView { active, frozen, stored, reads_disk })
+        Box::new(FrozenView {
+            active,
+            frozen,
+            stored,
+            attempt: Attempt::new(&self.store.pool, VIEW_WINDOW),
+            reads_disk,
+        })
     }
 
     fn layers(&self, table: TableId) -> Layers<'_> {
@@ -88,13 +110,46 @@ impl LaneState {
             self.active.tables.get(&table),
             self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&table)),
             self.stored.get(table).map(AsRef::as_ref),
+            &self.attempt,
         )
+    }
+}
+
+impl Drop for LaneState {
+    fn drop(&mut self) {
+        self.store.pool.close();
+    }
+}
+
+impl Attempts for LaneState {
+    fn begin_attempt(&self, earlier: Option<Arc<dyn Fetch>>) {
+        self.attempt.begin(earlier);
+    }
+
+    fn end_attempt(&self) -> Option<Arc<dyn Fetch>> {
+        Some(self.attempt.end()?)
     }
 }
 
 impl State for LaneState {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.layers(table).get(key)
+    }
+
+    fn read_ahead(&self, table: TableId, key: &[u8]) {
+        self.layers(table).read_ahead(key);
+    }
+
+    fn allow_waiting(&self) {
+        self.attempt.allow_waiting();
+    }
+
+    fn is_cold(&self) -> bool {
+        self.store.is_cold()
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        self.store.pool.may_read_ahead()
     }
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
@@ -154,12 +209,23 @@ struct FrozenView {
     active: Option<OverlayTable>,
     frozen: Option<OverlayTable>,
     stored: Option<Arc<StoredTable>>,
+    attempt: Attempt,
     reads_disk: bool,
+}
+
+impl Attempts for FrozenView {
+    fn begin_attempt(&self, earlier: Option<Arc<dyn Fetch>>) {
+        self.attempt.begin(earlier);
+    }
+
+    fn end_attempt(&self) -> Option<Arc<dyn Fetch>> {
+        Some(self.attempt.end()?)
+    }
 }
 
 impl View for FrozenView {
     fn range(&self, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {
-        let mut layers = Layers::new(self.active.as_ref(), self.frozen.as_ref(), self.stored.as_deref());
+        let mut layers = Layers::new(self.active.as_ref(), self.frozen.as_ref(), self.stored.as_deref(), &self.attempt);
         layers.reads_disk = self.reads_disk;
         layers.range(from, None, visit)
     }

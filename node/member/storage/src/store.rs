@@ -25,6 +25,9 @@ const VERSION_WITHOUT_PIECES: u16 = 2;
 /// The version of a file that has neither.
 const UNDAMAGED_VERSION: u16 = 1;
 
+/// redb's cache serves only checkpoints, which change the keys in their order.
+const REDB_CACHE_BYTES: usize = 1 << 20;
+
 /// The names of the damaged tables, with the reasons.
 pub(super) type Damaged = Vec<(String, String)>;
 
@@ -108,9 +111,10 @@ pub(super) fn open(
         // redb would create a new database in it.
         return Err(Error::Corrupt { file: shown, offset: 0, reason: "it is empty".to_owned() });
     }
+    file.expect_random_reads();
     let file = Arc::new(StoreFile::new(file, shown.clone(), disk, pacing_bypass, cache_bytes));
     let database = Builder::new()
-        .set_cache_size(cache_bytes)
+        .set_cache_size(cache_bytes.min(REDB_CACHE_BYTES))
         .create_with_backend(Backend(Arc::clone(&file)))
         .map_err(|source| Error::store("open", &shown, source))?;
     Ok((Arc::new(database), file))
@@ -128,7 +132,7 @@ pub(super) fn create(disk: &Arc<dyn Disk>, directory: &str, name: &str, metadata
     store.set_len(0).map_err(io("empty"))?;
     let backend = Backend(Arc::new(StoreFile::new(store, file.clone(), disk, PacingBypass::default(), 0)));
     let fill = || -> std::result::Result<(), redb::Error> {
-        let database = Builder::new().set_cache_size(1 << 20).create_with_backend(backend)?;
+        let database = Builder::new().set_cache_size(REDB_CACHE_BYTES).create_with_backend(backend)?;
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true);
         metadata.write(&transaction, &Damaged::new())?;

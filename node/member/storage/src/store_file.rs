@@ -3,7 +3,7 @@
 //! # Why redb gets a placeholder for a damaged page
 //!
 //! After one failed read, redb rejects all operations. One damaged page would then stop all replicas of a lane. So a page of
-//! a known table is replaced with a placeholder, and the table is marked as damaged first. Every user of a table checks that
+//! a known table is replaced with a placeholder, and the table is marked as damaged first. A checkpoint checks that
 //! mark after redb has returned, and discards the result. Damage in any other page is an error.
 
 use std::cell::RefCell;
@@ -17,12 +17,15 @@ use annulus_core::bugs::{Bug, planted};
 use redb::StorageBackend;
 use rustix::io::Errno;
 
+use super::checkpoint_reads::{CheckpointReads, Run};
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
 use super::error::{Error, is_full};
 use super::free_pages::visit_free;
 use super::holes::Holes;
-use super::page::{FORMAT_VERSION, Header, MAGIC, PAGE_BYTES, newer_format, write_placeholder};
+use super::page::{FORMAT_VERSION, Header, Link, MAGIC, PAGE_BYTES, newer_format, write_placeholder};
+use super::page_cache::{CachedPage, PageCache};
+use super::read_pool::{Batch, Job, ReadPool};
 use super::tree::{BadPage, Trees};
 use super::write_buffer::WriteBuffer;
 
@@ -38,8 +41,6 @@ pub(super) type Damage = Arc<OnceLock<String>>;
 
 /// The table whose pages redb reads on this thread.
 pub(super) enum Reading {
-    /// A request or a snapshot reads only pages of this table.
-    Stored(Damage),
     /// A checkpoint changes only this table.
     Table(Damage),
     /// redb deletes a table of the last commit. It also reads the catalog, which had these pages in that commit.
@@ -69,7 +70,7 @@ impl Reading {
     /// Records damage, and returns whether redb may continue with a placeholder. `is_new`: the page was written after the last commit.
     fn tolerates(&self, offset: u64, is_new: impl Fn() -> bool, reason: &str) -> bool {
         match self {
-            Self::Stored(damage) | Self::Table(damage) => {
+            Self::Table(damage) => {
                 damage.get_or_init(|| reason.to_owned());
                 true
             }
@@ -102,7 +103,10 @@ impl PacingBypass {
 /// all operations, including reads.
 #[derive(Debug)]
 pub(super) struct StoreFile {
-    file: Box<dyn DiskFile>,
+    file: Arc<dyn DiskFile>,
+    pub(super) cache: PageCache,
+    pub(super) pool: Arc<ReadPool>,
+    checkpoint_reads: Mutex<CheckpointReads>,
     /// Path of the file, for messages.
     pub(super) path: String,
     checksums: Checksums,
@@ -110,7 +114,7 @@ pub(super) struct StoreFile {
     pacing_bypass: PacingBypass,
     /// Locked during each write to the file.
     changes: Mutex<Changes>,
-    /// Changed only while `changes` is locked. Reads use it too, so its own lock is never held during I/O.
+    /// Changed only while `changes` is locked.
     buffer: Mutex<WriteBuffer>,
     max_buffer_bytes: usize,
 }
@@ -177,10 +181,43 @@ impl StoreFile {
         pacing_bypass: PacingBypass,
         cache_bytes: usize,
     ) -> Self {
-        let (checksums, changes, buffer) = (Checksums::default(), Mutex::default(), Mutex::default());
-        // redb keeps changed pages in half of its cache, and flushes all of them at a commit.
-        let max_buffer_bytes = cache_bytes / 2;
-        Self { file, path, checksums, disk: Arc::clone(disk), pacing_bypass, changes, buffer, max_buffer_bytes }
+        Self {
+            file: file.into(),
+            cache: PageCache::new(cache_bytes),
+            pool: Arc::default(),
+            checkpoint_reads: Mutex::default(),
+            path,
+            checksums: Checksums::default(),
+            disk: Arc::clone(disk),
+            pacing_bypass,
+            changes: Mutex::default(),
+            buffer: Mutex::default(),
+            max_buffer_bytes: cache_bytes / 2,
+        }
+    }
+
+    /// See [`DiskFile::is_cold`].
+    pub(super) fn is_cold(&self) -> bool {
+        self.file.is_cold()
+    }
+
+    /// Returns the unverified bytes of a committed page.
+    pub(super) fn read_page(&self, offset: u64, bytes: usize) -> Result<Arc<[u8]>, BadPage> {
+        filled(bytes, |page| self.file.read_at(offset, page)).map_err(|source| BadPage {
+            offset,
+            bytes,
+            source: Some(source),
+        })
+    }
+
+    /// Like [`Self::read_page`], if the kernel's cache has the page.
+    pub(super) fn read_cached_page(&self, link: Link) -> Option<Arc<[u8]>> {
+        filled(link.len(), |page| self.file.read_cached_at(link.offset, page).then_some(()).ok_or(())).ok()
+    }
+
+    /// Only the thread that runs redb takes this lock.
+    pub(super) fn checkpoint_reads(&self) -> MutexGuard<'_, CheckpointReads> {
+        self.checkpoint_reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the roots of the last commit.
@@ -188,7 +225,7 @@ impl StoreFile {
         self.checksums.header()
     }
 
-    /// Returns a reader that does not use redb's cache.
+    /// Returns a reader that does not use the cache.
     pub(super) fn trees(&self) -> Trees<'_> {
         Trees { file: &*self.file, reads_device: false }
     }
@@ -219,8 +256,43 @@ impl StoreFile {
         self.disk.remove(PROBE)
     }
 
+    /// Fills `out` from a cache or from the pool, if one of them has the expected page.
+    fn read_from_memory(&self, offset: u64, out: &mut [u8]) -> bool {
+        let (mut reads, is_commit) = (self.checkpoint_reads(), READING.with_borrow(Option::is_none));
+        let cached = self.cache.peek(offset);
+        if cached.is_some() && !is_commit && !reads.is_new(offset) {
+            reads.replaced.push(offset);
+        }
+        let is_copied = |page: Option<CachedPage>, out: &mut [u8]| {
+            page.filter(|page| page.bytes.len() == out.len()).map(|page| out.copy_from_slice(&page.bytes)).is_some()
+        };
+        let is_filled = is_copied(reads.take_old(offset).or(cached), out)
+            || self.file.read_cached_at(offset, out)
+            || self.is_cold() && is_copied(reads.take_new(offset, |run| self.start_run(run)), out);
+        is_filled && self.checksums.verify(offset, out, is_commit)
+    }
+
+    fn start_run(&self, mut run: Run) -> Arc<Batch> {
+        run.retain(|(offset, _)| !self.buffer().contains(*offset));
+        let job = |(offset, bytes)| -> Job {
+            let file = Arc::clone(&self.file);
+            // redb's own read reports an error.
+            Box::new(move |batch| {
+                let page = filled(bytes, |page| file.read_at(offset, page)).ok().and_then(CachedPage::new);
+                page.into_iter().for_each(|page| batch.hold(offset, page));
+            })
+        };
+        let batch = Batch::new(&self.pool);
+        batch.add_jobs(run.into_iter().map(job));
+        batch.offer();
+        batch
+    }
+
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let is_buffered = self.buffer().read(offset, out);
+        if !is_buffered && offset > 0 && self.read_from_memory(offset, out) {
+            return Ok(());
+        }
         let source = match if is_buffered { Ok(()) } else { self.file.read_at(offset, out) } {
             // redb compares the magic number first, and then reads the whole header.
             Ok(()) if offset == 0 && out == MAGIC => return Ok(()),
@@ -258,15 +330,16 @@ impl StoreFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if READING.with_borrow(|reading| matches!(reading, Some(Reading::Stored(_)))) {
-            // A read with a full cache tries to write a checkpoint's pages. redb keeps them after an error, and the lane does not
-            // wait for the disk.
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
         let (mut changes, bytes) = (self.changes(), offset..offset + data.len() as u64);
         changes.written.push(offset);
+        self.checkpoint_reads().written(offset, data.len());
         if !self.checksums.written(offset, data) {
             return Ok(());
+        }
+        // The overlay has served these records, so the busiest keys are among them.
+        match CachedPage::new(data.into()) {
+            Some(page) => self.cache.insert(offset, page),
+            None => self.cache.remove(offset),
         }
         changes.total_bytes += data.len() as u64;
         changes.holes.set(bytes.clone(), false);
@@ -275,7 +348,6 @@ impl StoreFile {
             return self.write_to_file(&mut changes, offset, data);
         }
         self.buffer().insert(offset, data);
-        // redb holds a lock during this call that reads may need, so the call writes as little as it can.
         self.shrink_buffer(&mut changes, self.max_buffer_bytes)
     }
 
@@ -366,6 +438,12 @@ impl StoreFile {
             result => result,
         }
     }
+}
+
+/// Returns a new page that `read` has filled.
+fn filled<E>(bytes: usize, read: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc<[u8]>, E> {
+    let mut page: Arc<[u8]> = std::iter::repeat_n(0, bytes).collect();
+    read(Arc::get_mut(&mut page).expect("the page is not shared yet")).map(|()| page)
 }
 
 /// Whether the device or the file system could not read a sector.

@@ -9,6 +9,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use redb::{CursorError, Error, ReadableTable, Table};
 
+use super::old_pages::OldPages;
 use super::overlay::OverlayTable;
 use super::overlay_key::OverlayKey;
 use super::page::{PAGE_BYTES, u64_at};
@@ -37,12 +38,17 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
         Self { table, damage, ids: BTreeMap::new(), unused: Vec::new() }
     }
 
-    /// Writes all changes, or stops at damage. Returns whether it has written pieces.
-    pub(super) fn write(mut self, changes: &'a OverlayTable, allows_pieces: bool) -> Result<bool, Error> {
-        if allows_pieces {
-            self.write_pieces(changes)?;
+    /// Writes all changes, or stops at damage. Returns whether it has written pieces. Without `of_pieces`, values stay whole.
+    pub(super) fn write(
+        mut self,
+        changes: &'a OverlayTable,
+        of_pieces: Option<OldPages>,
+        of_records: OldPages,
+    ) -> Result<bool, Error> {
+        if let Some(old_pages) = of_pieces {
+            self.write_pieces(changes, old_pages)?;
         }
-        self.write_records(changes)?;
+        self.write_records(changes, of_records)?;
         for key in std::mem::take(&mut self.unused).into_iter().flat_map(Pieces::keys) {
             if !is_damaged(self.damage) {
                 self.table.remove(&key[..])?;
@@ -52,10 +58,11 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     }
 
     /// A value that replaces a large one keeps its id. Two half pieces share a page, which a new id would leave half empty.
-    fn write_pieces(&mut self, changes: &'a OverlayTable) -> Result<(), Error> {
+    fn write_pieces(&mut self, changes: &'a OverlayTable, mut old_pages: OldPages) -> Result<(), Error> {
         let puts = changes.records.iter().filter_map(|(key, value)| Some((&key.bytes()[..], &value.as_ref()?[..])));
         let mut next_id = None;
         for (key, value) in puts.filter(|(key, value)| is_large(key, value)) {
+            old_pages.before(key);
             let old = self.table.get(key)?.and_then(|stored| Some(Head::decode(key, stored.value())?.pieces));
             let id = match (old, next_id) {
                 (Some(old), _) => old.id,
@@ -95,10 +102,11 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
         }
     }
 
-    fn write_records(&mut self, changes: &'a OverlayTable) -> Result<(), Error> {
+    fn write_records(&mut self, changes: &'a OverlayTable, mut old_pages: OldPages) -> Result<(), Error> {
         let (mut changes, mut new_keys, mut pause) = (changes.records.iter(), 0, 1);
         while let Some((key, value)) = changes.next().filter(|_| !is_damaged(self.damage)) {
             let key = &key.bytes()[..];
+            old_pages.before(key);
             let old = match value {
                 Some(value) => self.table.insert(key, stored_form(&self.ids, key, value).as_slice())?,
                 None => self.table.remove(key)?,

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! - No result is returned from a table that is marked as damaged. The mark is checked after each call to redb.
+//! - No result is returned from a table that is marked as damaged. The mark is checked before and after each read.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,14 +13,17 @@ use std::sync::Arc;
 use annulus_core::id::GroupId;
 use annulus_core::state::{Error as StateError, TableId, Visit};
 use bytes::Bytes;
-use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableHandle};
+use redb::{Database, ReadableDatabase, TableHandle};
 
+use super::attempt::Attempt;
+use super::cached_tree::{CachedTree, Committed, Stop};
 use super::error::{Error, Result};
-use super::page::Link;
-use super::pieces::{Head, is_reserved};
+use super::pieces::{Head, NEXT_ID_KEY, is_reserved};
 use super::seal::unseal;
-use super::store_file::{Damage, Reading, StoreFile};
-use super::tree::{BadPage, Lookups, Trees};
+use super::store_file::{Damage, StoreFile};
+use super::tree::{Lookups, Trees};
+
+type Read<T> = std::result::Result<T, StateError>;
 
 /// The damage of each table that exists.
 pub(super) type Damages = BTreeMap<TableId, Damage>;
@@ -39,7 +42,7 @@ pub(super) fn parse_table_name(name: &str) -> Option<TableId> {
 }
 
 /// All tables as of one checkpoint, each opened once.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Tables {
     tables: BTreeMap<TableId, Arc<StoredTable>>,
     /// Length of the file.
@@ -62,17 +65,16 @@ impl Tables {
             Err(source) => Error::io("read", &store.path, source),
         })?;
         let mut read = || -> std::result::Result<BTreeMap<TableId, Arc<StoredTable>>, redb::Error> {
-            let transaction = database.begin_read()?;
+            let committed =
+                Arc::new(Committed { transaction: database.begin_read()?, _database: Arc::clone(database) });
             let mut tables = BTreeMap::new();
-            for handle in transaction.list_tables()? {
+            for handle in committed.transaction.list_tables()? {
                 let Some(table) = parse_table_name(handle.name()) else { continue };
                 let damage = Arc::clone(damages.entry(table).or_default());
-                // This reads the table's root. With a placeholder in the catalog, it would not find the table, and fail.
-                let open = || transaction.open_table(TableDefinition::new(handle.name()));
-                let records = Reading::Stored(Arc::clone(&damage)).during(open)?;
-                let (store, _database) = (Arc::clone(store), Arc::clone(database));
                 let root = roots.get(handle.name().as_bytes()).copied();
-                tables.insert(table, Arc::new(StoredTable { table, records, damage, root, store, _database }));
+                let tree =
+                    Arc::new(CachedTree { root, store: Arc::clone(store), damage, _committed: Arc::clone(&committed) });
+                tables.insert(table, Arc::new(StoredTable { table, tree }));
             }
             Ok(tables)
         };
@@ -90,7 +92,7 @@ impl Tables {
     fn verify_own(&self) -> Result<()> {
         for table in self.tables.values().filter(|stored| stored.table.is_of_lane()) {
             let Err(error) = table.range_on_disk(&[], &mut |_, _| ControlFlow::Continue(())) else { continue };
-            let file = table.store.path.clone();
+            let file = table.tree.store.path.clone();
             return Err(match table.damage() {
                 Some(reason) => Error::Corrupt { file, offset: 0, reason: reason.to_owned() },
                 None => Error::io("read", file, std::io::Error::other(error.reason)),
@@ -103,13 +105,7 @@ impl Tables {
 /// One table as of one checkpoint. It keeps its pages from being reused for as long as it lives.
 pub(super) struct StoredTable {
     table: TableId,
-    records: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    damage: Damage,
-    /// `None` if the table is empty.
-    root: Option<Link>,
-    store: Arc<StoreFile>,
-    /// Reads fail once the database is closed, so it stays open while a table does.
-    _database: Arc<Database>,
+    tree: Arc<CachedTree>,
 }
 
 impl fmt::Debug for StoredTable {
@@ -121,95 +117,109 @@ impl fmt::Debug for StoredTable {
 impl StoredTable {
     /// Describes the first damage that was found.
     pub(super) fn damage(&self) -> Option<&str> {
-        self.damage.get().map(String::as_str)
+        self.tree.damage.get().map(String::as_str)
     }
 
     /// The record under a key.
-    pub(super) fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, StateError> {
-        Reading::Stored(Arc::clone(&self.damage)).during(|| {
-            let Some(stored) = self.checked(self.records.get_owned(key))? else { return Ok(None) };
-            Ok(Some(match self.value(key, stored.value(), |piece, value| self.append_piece(piece, value))? {
+    pub(super) fn get(&self, attempt: &Attempt, key: &[u8]) -> Read<Option<Bytes>> {
+        let read = |stored: &[u8]| {
+            Ok(match self.cached_value(attempt, key, stored)? {
                 Cow::Borrowed(value) => Bytes::copy_from_slice(value),
                 Cow::Owned(value) => value.into(),
-            }))
-        })
+            })
+        };
+        self.checked(|| self.tree.get(attempt, key, read))?.transpose()
+    }
+
+    /// Adds the missing pages of a record to the attempt.
+    pub(super) fn read_ahead(&self, attempt: &Attempt, key: &[u8]) {
+        if attempt.has_room() && self.damage().is_none() {
+            // The read that needs the record reports an error.
+            let _ = self.tree.get(attempt, key, |stored| self.read_pieces_ahead(attempt, key, stored));
+        }
+    }
+
+    fn read_pieces_ahead(&self, attempt: &Attempt, key: &[u8], stored: &[u8]) {
+        let pieces = Head::decode(key, stored).into_iter().flat_map(|head| head.pieces.keys());
+        pieces.take_while(|_| attempt.has_room()).for_each(|piece| drop(self.tree.get(attempt, &piece, |_| ())));
     }
 
     /// Visits the records with `from <= key < to` in key order.
-    pub(super) fn range(
-        &self,
-        from: &[u8],
-        to: Option<&[u8]>,
-        visit: Visit<'_>,
-    ) -> std::result::Result<(), StateError> {
-        Reading::Stored(Arc::clone(&self.damage)).during(|| {
-            let mut records = self.checked(match to {
-                Some(to) => self.records.range_owned::<&[u8]>(from..to),
-                None => self.records.range_owned::<&[u8]>(from..),
-            })?;
-            while let Some((key, stored)) = self.checked(records.next().transpose())? {
-                let (key, append) = (key.value(), |piece: &[u8], value: &mut Vec<u8>| self.append_piece(piece, value));
-                if is_reserved(key) || visit(key, &self.value(key, stored.value(), append)?).is_break() {
-                    break;
+    pub(super) fn range(&self, attempt: &Attempt, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Read<()> {
+        let (mut result, mut large_values, mut window) = (Ok(()), 0, 0);
+        self.stored_range(attempt, from, to, &mut |key, stored| {
+            if result.is_err() {
+                self.read_pieces_ahead(attempt, key, stored);
+                window -= 1;
+            } else {
+                match self.cached_value(attempt, key, stored) {
+                    Ok(value) => {
+                        large_values += usize::from(matches!(value, Cow::Owned(_)));
+                        return visit(key, &value);
+                    }
+                    Err(error) => (result, window) = (Err(error), attempt.window(large_values)),
                 }
             }
-            Ok(())
-        })
+            if window > 0 && attempt.has_room() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        result
     }
 
     /// Visits the sizes of the records with `from <= key < to`. It reads no piece.
-    pub(super) fn sizes(&self, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> std::result::Result<(), StateError> {
-        Reading::Stored(Arc::clone(&self.damage)).during(|| {
-            let mut records = self.checked(self.records.range_owned::<&[u8]>(from..to))?;
-            while let Some((key, stored)) = self.checked(records.next().transpose())? {
-                let (key, stored) = (key.value(), stored.value());
-                if is_reserved(key) {
-                    break;
-                }
-                let bytes = unseal(key, stored).map(<[u8]>::len).or_else(|| Head::decode(key, stored).map(Head::bytes));
-                if visit(key, &bytes.ok_or_else(|| self.wrong_checksum())?).is_break() {
-                    break;
-                }
-            }
-            Ok(())
-        })
+    pub(super) fn sizes(&self, attempt: &Attempt, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> Read<()> {
+        let mut result = Ok(());
+        self.stored_range(attempt, from, Some(to), &mut |key, stored| {
+            let bytes = unseal(key, stored).map(<[u8]>::len).or_else(|| Head::decode(key, stored).map(Head::bytes));
+            bytes.map(|bytes| visit(key, &bytes)).unwrap_or_else(|| {
+                result = Err(self.wrong_checksum());
+                ControlFlow::Break(())
+            })
+        })?;
+        result
+    }
+
+    fn stored_range(&self, attempt: &Attempt, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Read<()> {
+        self.checked(|| self.tree.range(attempt, from, to.unwrap_or(NEXT_ID_KEY).min(NEXT_ID_KEY), visit))
     }
 
     /// Visits the records with `from <= key` in key order. Reads every page from the device, also if it is cached.
-    pub(super) fn range_on_disk(&self, from: &[u8], visit: Visit<'_>) -> std::result::Result<(), StateError> {
-        let trees = Trees { reads_device: true, ..self.store.trees() };
-        let (mut pieces, mut failed) = (Lookups::new(trees, self.root), Ok(()));
-        let read = trees.range(self.root, from, &mut |key, stored| {
+    pub(super) fn range_on_disk(&self, from: &[u8], visit: Visit<'_>) -> Read<()> {
+        let trees = Trees { reads_device: true, ..self.tree.store.trees() };
+        let (mut pieces, mut failed) = (Lookups::new(trees, self.tree.root), Ok(()));
+        let read = trees.range(self.tree.root, from, &mut |key, stored| {
             if is_reserved(key) {
                 return ControlFlow::Break(());
             }
-            let value = self.value(key, stored, |piece, value| self.diagnosed(pieces.append(piece, value)));
+            let value =
+                self.value(key, stored, |piece, value| self.checked(|| pieces.append(piece, value).map_err(Stop::Bad)));
             value.map(|value| visit(key, &value)).unwrap_or_else(|error| {
                 failed = Err(error);
                 ControlFlow::Break(())
             })
         });
-        self.diagnosed(read).and(failed)
+        self.checked(|| read.map_err(Stop::Bad)).and(failed)
     }
 
-    /// Marks the table as damaged if a read without redb has found a bad page.
-    fn diagnosed(&self, read: std::result::Result<(), BadPage>) -> std::result::Result<(), StateError> {
-        self.checked(read.or_else(|bad| self.store.diagnose(bad).map(|reason| drop(self.damage.set(reason)))))
-    }
-
-    /// Returns the result of a read, unless the table is damaged.
-    fn checked<T>(&self, result: std::result::Result<T, impl fmt::Display>) -> std::result::Result<T, StateError> {
+    /// Returns the result of a read, unless the table is damaged. Marks it as damaged if the read finds a bad page.
+    fn checked<T>(&self, read: impl FnOnce() -> std::result::Result<T, Stop>) -> Read<T> {
         let error = |reason| StateError { group: self.table.group, reason };
-        match self.damage() {
-            Some(reason) => Err(error(reason.to_owned())),
-            None => result.map_err(|source| error(format!("table {}: {source}", table_name(self.table)))),
+        let undamaged = || self.damage().map_or(Ok(()), |reason| Err(error(reason.to_owned())));
+        undamaged()?;
+        match read() {
+            Ok(result) => undamaged().map(|()| result),
+            Err(Stop::Missing) => Err(error("a page is not in memory".to_owned())),
+            Err(Stop::Bad(bad)) => Err(error(match self.tree.store.diagnose(bad) {
+                Ok(reason) => self.tree.damage.get_or_init(|| reason).clone(),
+                Err(source) => format!("table {}: {source}", table_name(self.table)),
+            })),
         }
     }
 
-    fn append_piece(&self, piece: &[u8], value: &mut Vec<u8>) -> std::result::Result<(), StateError> {
-        let content = self.checked(self.records.get_owned(piece))?;
-        value.extend_from_slice(content.as_ref().map_or(&[], |content| content.value()));
-        Ok(())
+    fn cached_value<'a>(&self, attempt: &Attempt, key: &[u8], stored: &'a [u8]) -> Read<Cow<'a, [u8]>> {
+        let append = |piece: &[u8], value: &mut Vec<u8>| {
+            self.checked(|| self.tree.get(attempt, piece, |content| value.extend_from_slice(content))).map(drop)
+        };
+        self.value(key, stored, append).inspect_err(|_| self.read_pieces_ahead(attempt, key, stored))
     }
 
     /// Verifies a stored record, and returns its value. `append` reads one piece of a large value.
@@ -217,8 +227,8 @@ impl StoredTable {
         &self,
         key: &[u8],
         stored: &'a [u8],
-        append: impl FnMut(&[u8], &mut Vec<u8>) -> std::result::Result<(), StateError>,
-    ) -> std::result::Result<Cow<'a, [u8]>, StateError> {
+        append: impl FnMut(&[u8], &mut Vec<u8>) -> Read<()>,
+    ) -> Read<Cow<'a, [u8]>> {
         if let Some(value) = unseal(key, stored) {
             return Ok(Cow::Borrowed(value));
         }
@@ -229,7 +239,7 @@ impl StoredTable {
     /// Marks the table as damaged.
     fn wrong_checksum(&self) -> StateError {
         // The text has no key, because the status shows it to subjects that may not read keys.
-        let reason = || format!("a record in `{}` does not have its checksum", self.store.path);
-        StateError { group: self.table.group, reason: self.damage.get_or_init(reason).clone() }
+        let reason = || format!("a record in `{}` does not have its checksum", self.tree.store.path);
+        StateError { group: self.table.group, reason: self.tree.damage.get_or_init(reason).clone() }
     }
 }

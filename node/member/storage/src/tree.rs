@@ -1,4 +1,4 @@
-//! Reads the trees of a redb file from the disk, without redb and its cache. Verifies every page against its parent.
+//! Reads the trees of a redb file from the disk, without redb and the cache. Verifies every page against its parent.
 //!
 //! Checks use it, because a cached page proves nothing about the disk. The caller must keep redb from reusing the pages,
 //! with a read transaction or by writing nothing.
@@ -85,8 +85,7 @@ impl Trees<'_> {
     }
 
     fn read(self, link: Link) -> Result<Vec<u8>, BadPage> {
-        let Link { offset, bytes, checksum, layout } = link;
-        let bytes = usize::try_from(bytes).expect("a verified page fits into memory");
+        let (Link { offset, checksum, layout, .. }, bytes) = (link, link.len());
         let mut page = vec![0; bytes];
         let read = if self.reads_device { DiskFile::read_device_at } else { DiskFile::read_at };
         read(self.file, offset, &mut page).map_err(|source| BadPage { offset, bytes, source: Some(source) })?;

@@ -439,6 +439,18 @@ impl DiskFile for VolumeFile {
         self.file.read_device_at(offset, buffer)
     }
 
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.file.read_cached_at(offset, buffer)
+    }
+
+    fn is_cold(&self) -> bool {
+        self.file.is_cold()
+    }
+
+    fn expect_random_reads(&self) {
+        self.file.expect_random_reads();
+    }
+
     fn release(&self, bytes: Range<u64>) -> io::Result<()> {
         // Some file systems need space to split a range.
         self.volume.with_reserve(self.is_lane, || self.file.release(bytes.clone()))

@@ -36,6 +36,10 @@ impl WriteBuffer {
         }
     }
 
+    pub(super) fn contains(&self, offset: u64) -> bool {
+        self.pages.contains_key(&offset)
+    }
+
     /// Fills `out` with the page at `offset`. Returns whether the buffer has it.
     pub(super) fn read(&self, offset: u64, out: &mut [u8]) -> bool {
         self.pages.get(&offset).filter(|page| page.len() == out.len()).map(|page| out.copy_from_slice(page)).is_some()

@@ -77,7 +77,7 @@ impl Episode {
         let (first, members) = (members_index(leader), map.members.len());
         let second = (first + 1 + rng.index(members - 1)) % members;
         let mut episode = Self { settled_at: now, checked_until: ENDS_US, ..Self::default() };
-        match rng.below(11) {
+        match rng.below(12) {
             0 => {
                 episode.sync_us = rng.within(100_000..=3_000_000);
                 let times = episode.sync_us / 3..=episode.sync_us;
@@ -111,6 +111,7 @@ impl Episode {
                 let busy = (0..members).filter(|member| (*member == first) == is_first_busy);
                 episode.slow.extend(busy.map(|member| (member, slowness)));
             }
+            6 => episode.slow.extend([(first, Slowness::Flooded { until: now + OVERLOAD_US })]),
             _ => episode.draw_minority(now, [first, second], map, rng),
         }
         episode

@@ -22,6 +22,10 @@ pub enum Slowness {
         time: u64,
         until: u64,
     },
+    /// Each lane gets a flood of requests. It is load too.
+    Flooded {
+        until: u64,
+    },
     /// The process is paused at the start of each period. Short periods are a starved CPU, and long ones are freezes.
     Paused {
         period: u64,
@@ -48,7 +52,7 @@ impl Slowness {
             NodeEvent::WalDone { .. } | NodeEvent::CheckpointDone { .. } | NodeEvent::MapStored => {
                 self == Self::HungSyncs
             }
-            NodeEvent::Round { .. } => self == Self::HungReads,
+            NodeEvent::Round { .. } | NodeEvent::ReadDone { .. } => self == Self::HungReads,
             _ => false,
         }
     }

@@ -2,3 +2,4 @@
 
 pub mod episode;
 pub mod fault;
+pub(crate) mod flood;

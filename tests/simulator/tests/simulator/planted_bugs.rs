@@ -137,6 +137,21 @@ fn an_append_that_waits_for_a_commit_is_caught() {
 }
 
 #[test]
+fn a_stale_result_of_a_late_read_is_caught() {
+    is_caught(Bug::LateReadMissesWrites, Profile::General);
+}
+
+#[test]
+fn a_starved_renewal_is_caught() {
+    is_caught(Bug::RenewalStarved, Profile::SlowMembers);
+}
+
+#[test]
+fn a_client_that_waits_behind_a_flood_is_caught() {
+    is_caught(Bug::ClientsShareOneQueue, Profile::SlowMembers);
+}
+
+#[test]
 fn overlays_merged_in_the_wrong_order_are_caught() {
     is_caught(Bug::OverlayMergedInWrongOrder, Profile::Checkpoints);
 }

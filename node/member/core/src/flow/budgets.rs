@@ -19,6 +19,8 @@ pub struct Budgets {
     pub snapshot_chunks: usize,
     /// Large values that the lane has read, until they are sent.
     pub read_values: usize,
+    /// Pages that were fetched, until their request or entry has read them.
+    pub fetched_pages: usize,
     /// A checkpoint is due when the WAL has grown by this much. A restart reads the WAL into memory.
     pub segment: usize,
     /// Applied entries can exceed their [`LogBudget`] by this much before the logs are compacted.
@@ -35,7 +37,8 @@ impl Budgets {
             unapplied: 4 * proposed,
             undurable: 2 * proposed,
             snapshot_chunks: proposed,
-            read_values: 8 * proposed,
+            read_values: 7 * proposed,
+            fetched_pages: proposed,
             segment,
             log_slack: log.needed_bytes / 4,
         }

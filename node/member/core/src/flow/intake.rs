@@ -10,7 +10,8 @@
 //! Both kinds also wait while the changes that follow a running checkpoint have reached their limit. The budgets count entries, not
 //! requests, because an entry stays in memory after its request has timed out. `queued` limits the inputs that wait.
 //!
-//! Writes also wait while their leader has had no time to apply earlier ones. That includes the deletes of keyspaces, but no renewals.
+//! Writes and deletes in a keyspace also wait while their leader is behind with earlier ones. That keeps the log short for renewals.
+//! Waiting writes continue by [fair shares](crate::shares). Appends also wait while many committed entries wait for their pages.
 //!
 //! # Invariants
 //!
@@ -34,10 +35,11 @@ use crate::flow::budgets::Budgets;
 use crate::flow::checkpoints::{DiskLoad, ENTRIES_FACTOR};
 use crate::flow::payload::{self, fits};
 use crate::flow::queued::Queued;
-use crate::lane::{Lane, Operation, Refusal};
+use crate::lane::{Client, Lane, Operation, Refusal};
 use crate::message::PeerMessage;
 use crate::partition::keyspace;
 use crate::replica::Replica;
+use crate::shares::{FairQueue, Ticket};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -50,9 +52,16 @@ const MEASURE_EVERY_BYTES: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct Incoming<R> {
     pub group: GroupId,
+    pub client: Client,
     pub operation: Operation,
     pub deadline: Instant,
     pub reply_to: R,
+}
+
+impl<R> Incoming<R> {
+    pub(super) fn ticket(&self, now: Instant) -> Ticket {
+        Ticket::new(now, self.client, &self.operation, self.deadline)
+    }
 }
 
 /// The decision on an input that does not wait.
@@ -71,12 +80,14 @@ pub(super) struct Intake<R> {
     budgets: Budgets,
     overlay_max_bytes: usize,
     queued: Arc<Queued>,
-    writes: VecDeque<WaitingWrite<R>>,
+    writes: FairQueue<WaitingWrite<R>>,
     appends: VecDeque<WaitingAppend>,
     /// Upper bound on the unapplied entries of the groups led here.
     proposed_bytes: usize,
     /// Upper bound on the unapplied entries of all groups.
     unapplied_bytes: usize,
+    /// Committed entries behind one that has missed pages.
+    cold_bytes: usize,
     /// Unapplied entries that each group may have, whatever the others have.
     group_share_bytes: usize,
     /// Number and size of each round that is not durable.
@@ -91,7 +102,6 @@ pub(super) struct Intake<R> {
 struct WaitingWrite<R> {
     request: Incoming<R>,
     bytes: usize,
-    until: Instant,
 }
 
 struct WaitingAppend {
@@ -106,10 +116,11 @@ impl<R: Copy> Intake<R> {
             budgets,
             overlay_max_bytes,
             queued,
-            writes: VecDeque::new(),
+            writes: FairQueue::default(),
             appends: VecDeque::new(),
             proposed_bytes: 0,
             unapplied_bytes: 0,
+            cold_bytes: 0,
             group_share_bytes: 0,
             undurable: VecDeque::new(),
             undurable_bytes: 0,
@@ -141,14 +152,16 @@ impl<R: Copy> Intake<R> {
         request: Incoming<R>,
         disk: DiskLoad,
     ) -> Option<Admission<R>> {
-        let waits_for_time = || {
-            matches!(request.operation, Operation::Keyspace(keyspace::Request::Write(_, keyspace::Command::Txn(_))))
-                && lane.replica(request.group).is_some_and(Replica::is_out_of_time)
-        };
+        let waits_for_time =
+            || lane.replica(request.group).is_some_and(|replica| is_behind(replica, &request.operation));
         if let Some(bytes) = payload::of_write(&request.operation).or_else(|| waits_for_time().then_some(0)) {
-            if !self.has_room_for_write(request.group, bytes, self.writes.is_empty(), lane, disk) {
-                let until = now + MAX_WAIT.min(request.deadline.since(now) / 2);
-                self.writes.push_back(WaitingWrite { request, bytes, until });
+            if !self.has_room_for_write(&request, bytes, self.writes.is_empty(), lane, disk) {
+                let ticket = request.ticket(now).within(MAX_WAIT);
+                if !self.writes.has_room(ticket) {
+                    self.queued.remove_writes(bytes);
+                    return Some(Admission::Rejected(request.reply_to, Refusal::Busy));
+                }
+                self.writes.push(ticket, WaitingWrite { request, bytes });
                 return None;
             }
             self.count_write(bytes);
@@ -176,7 +189,10 @@ impl<R: Copy> Intake<R> {
     /// Removes the next waiting input that has room now.
     pub(super) fn release(&mut self, lane: &Lane<impl State>, disk: DiskLoad) -> Option<Admission<R>> {
         if self.has_room_for_first_write(lane, disk) {
-            let write = self.writes.pop_front()?;
+            let write = self.writes.serve(|write| {
+                let cost = payload::later_cost(&write.request.operation);
+                (write, cost)
+            })?;
             self.count_write(write.bytes);
             return Some(Admission::Request(write.request));
         }
@@ -195,21 +211,12 @@ impl<R: Copy> Intake<R> {
 
     /// Removes the writes that have waited too long, and returns their rejections.
     pub(super) fn take_expired(&mut self, now: Instant) -> Vec<Admission<R>> {
-        let mut expired = Vec::new();
-        self.writes.retain(|write| {
-            if write.until <= now {
-                self.queued.remove_writes(write.bytes);
-                expired.push(Admission::Rejected(write.request.reply_to, Refusal::Busy));
-            }
-            write.until > now
-        });
-        expired
+        let expired = self.writes.take_expired(now).into_iter().inspect(|write| self.queued.remove_writes(write.bytes));
+        expired.map(|write| Admission::Rejected(write.request.reply_to, Refusal::Busy)).collect()
     }
 
     fn has_room_for_first_write(&self, lane: &Lane<impl State>, disk: DiskLoad) -> bool {
-        self.writes
-            .front()
-            .is_some_and(|write| self.has_room_for_write(write.request.group, write.bytes, true, lane, disk))
+        self.writes.first().is_some_and(|write| self.has_room_for_write(&write.request, write.bytes, true, lane, disk))
     }
 
     fn has_room_for_first_append(&self, disk: DiskLoad) -> bool {
@@ -219,15 +226,21 @@ impl<R: Copy> Intake<R> {
     /// A write that is not the first one may use only the share of its group. Otherwise small writes could delay a large one forever.
     fn has_room_for_write(
         &self,
-        group: GroupId,
+        request: &Incoming<R>,
         bytes: usize,
         is_first: bool,
         lane: &Lane<impl State>,
         disk: DiskLoad,
     ) -> bool {
         // The lane rejects these writes itself, and names the reason.
-        let Some(replica) = lane.replica(group).filter(|replica| replica.leads() && !disk.is_full) else { return true };
-        if disk.pauses_writes || replica.is_out_of_time() || self.waits_for_checkpoint(disk) {
+        let Some(replica) = lane.replica(request.group).filter(|replica| replica.leads() && !disk.is_full) else {
+            return true;
+        };
+        if disk.pauses_writes
+            || replica.is_out_of_time()
+            || is_behind(replica, &request.operation)
+            || self.waits_for_checkpoint(disk)
+        {
             return false;
         }
         let Budgets { proposed, unapplied, .. } = self.budgets;
@@ -239,7 +252,9 @@ impl<R: Copy> Intake<R> {
         if planted(Bug::AppendWaitsForCommit) && !fits(self.unapplied_bytes, bytes, self.budgets.unapplied) {
             return false;
         }
-        fits(self.undurable_bytes, bytes, self.budgets.undurable) && !self.waits_for_checkpoint(disk)
+        fits(self.undurable_bytes, bytes, self.budgets.undurable)
+            && self.cold_bytes < self.budgets.unapplied
+            && !self.waits_for_checkpoint(disk)
     }
 
     /// Whether a checkpoint runs or is due, and the overlay or the WAL segment after it is full.
@@ -279,6 +294,7 @@ impl<R: Copy> Intake<R> {
         }
         lane.limit_logs(self.budgets.log_slack);
         (self.proposed_bytes, self.unapplied_bytes, self.unmeasured_bytes) = (0, 0, 0);
+        self.cold_bytes = lane.replicas().filter(|replica| replica.has_cold_entry()).map(Replica::backlog_bytes).sum();
         for replica in lane.replicas() {
             let bytes = replica.unapplied_bytes();
             self.unapplied_bytes += bytes;
@@ -298,7 +314,15 @@ impl<R: Copy> Intake<R> {
         let round_bytes: usize = self.undurable.iter().map(|(_, bytes)| bytes).sum();
         assert_eq!(self.undurable_bytes, round_bytes, "only the rounds in flight are not durable");
         let is_blocked = !self.appends.is_empty() && !self.has_room_for_first_append(disk);
-        let is_disk_busy = !self.undurable.is_empty() || disk.overlay_bytes.is_some();
-        assert!(!is_blocked || is_disk_busy, "an append waits only for a sync or a checkpoint");
+        let is_disk_busy = !self.undurable.is_empty() || disk.overlay_bytes.is_some() || self.cold_bytes > 0;
+        assert!(!is_blocked || is_disk_busy, "an append waits only for a sync, a checkpoint or a read");
     }
+}
+
+/// Whether a transaction of a keyspace must wait until the replica has applied earlier ones.
+fn is_behind(replica: &Replica, operation: &Operation) -> bool {
+    let Operation::Keyspace(keyspace::Request::Write(_, command @ keyspace::Command::Txn(_))) = operation else {
+        return false;
+    };
+    replica.is_out_of_time() || replica.has_many_ranges() && command.reads_ranges()
 }

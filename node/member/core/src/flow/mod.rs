@@ -4,7 +4,8 @@
 //!  any thread   Queued ─▶ inbox                                                full: 429, or the leader sends it again
 //!  a round      persisted, checkpointed, set_wal_full                          events of the disk
 //!               begin_inputs ─▶ release × n ─▶ take_expired                    inputs that have waited
-//!               (admit_request or admit_message ─▶ count_replies) × n          new inputs
+//!               (admit_message, enqueue or cancel) × n                         new inputs
+//!               serve                                                          a slice of the requests, by fair shares
 //!               take_output ─▶ end_round
 //!  afterwards   begin_checkpoint, needs_round
 //! ```
@@ -25,7 +26,9 @@ mod queued;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId};
 
@@ -33,8 +36,9 @@ use crate::flow::checkpoints::{Checkpoints, DiskLoad};
 use crate::flow::intake::Intake;
 use crate::lane::{DiskState, Durable, GroupWrite, Input, Lane, Operation, Output, Refusal, Reply};
 use crate::message::PeerMessage;
-use crate::replica::{Error, Stopwatch};
+use crate::replica::{Error, Slice, Stopwatch};
 use crate::routing::REPLY_GRACE;
+use crate::shares::FairQueue;
 use crate::time::Instant;
 
 pub use budgets::Budgets;
@@ -47,9 +51,16 @@ pub const ROUNDS_IN_FLIGHT: usize = 64;
 /// At this number, it takes no inputs. Ticks may still write a little.
 pub const MAX_ROUNDS_IN_FLIGHT: usize = 320;
 
+/// The stopwatch is too coarse for the shortest requests.
+const MIN_COST: Duration = Duration::from_micros(1);
+
 /// The flow control of one lane. `R` is the destination of a reply.
 pub struct FlowControl<D, R> {
     queued: Arc<Queued>,
+    /// The requests that wait for their turn.
+    requests: FairQueue<Incoming<R>>,
+    /// Those whose clients have disconnected since the last slice.
+    cancelled: BTreeSet<R>,
     intake: Intake<R>,
     checkpoints: Checkpoints<D>,
     /// As of the start of the round's inputs.
@@ -58,7 +69,7 @@ pub struct FlowControl<D, R> {
     counted_replies: usize,
 }
 
-impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
+impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
     /// Sets the limits of a lane that has not run a round yet, and returns its flow control.
     pub fn new(lane: &mut Lane<D::State>, space: D, budgets: Budgets, limits: Limits, now: Instant) -> Self {
         lane.limit_snapshot_chunks(budgets.snapshot_chunks);
@@ -67,6 +78,8 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
         Self {
             intake: Intake::new(budgets, limits.overlay_bytes, Arc::clone(&queued)),
             queued,
+            requests: FairQueue::default(),
+            cancelled: BTreeSet::new(),
             checkpoints: Checkpoints::new(space, limits, budgets.segment, now),
             disk: DiskLoad::default(),
             counted_replies: 0,
@@ -121,7 +134,6 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
             self.checkpoints.apply_backpressure(lane);
         }
         self.disk = self.checkpoints.disk_load(lane.state());
-        self.counted_replies = 0;
     }
 
     /// Removes the next waiting input for which the lane has memory. The lane must process it before the next call.
@@ -129,13 +141,77 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
         if self.takes_inputs() { self.intake.release(lane, self.disk) } else { None }
     }
 
-    /// Removes the writes that have waited too long, and returns their rejections.
+    /// Removes the requests that have waited too long, and returns their rejections.
     pub fn take_expired(&mut self, now: Instant) -> Vec<Admission<R>> {
-        self.intake.take_expired(now)
+        let mut rejections = self.intake.take_expired(now);
+        for request in self.requests.take_expired(now) {
+            rejections.push(self.reject(&request, Refusal::after_wait(now, request.deadline)));
+        }
+        rejections
     }
 
-    /// Admits or rejects a new request. Returns `None` if it waits.
-    pub fn admit_request(&mut self, now: Instant, lane: &Lane<D::State>, request: Incoming<R>) -> Option<Admission<R>> {
+    /// Lets a new request wait for its turn. Returns its rejection if its client has too many others.
+    pub fn enqueue(&mut self, now: Instant, request: Incoming<R>) -> Option<Admission<R>> {
+        let ticket = request.ticket(now);
+        if !self.requests.has_room(ticket) {
+            return Some(self.reject(&request, Refusal::Busy));
+        }
+        self.requests.push(ticket, request);
+        None
+    }
+
+    /// Drops a request whose client has disconnected, if it still waits for its turn.
+    pub fn cancel(&mut self, reply_to: R) {
+        self.cancelled.insert(reply_to);
+    }
+
+    /// Passes the decisions on the next requests to `execute`, for one slice. Returns the number of writes that wait for memory instead.
+    pub fn serve(
+        &mut self,
+        now: Instant,
+        stopwatch: Stopwatch,
+        lane: &mut Lane<D::State>,
+        mut execute: impl FnMut(&mut Lane<D::State>, Admission<R>) -> Result<(), Error>,
+    ) -> Result<u64, Error> {
+        if !self.cancelled.is_empty() {
+            let cancelled = std::mem::take(&mut self.cancelled);
+            for request in self.requests.take_if(|request| cancelled.contains(&request.reply_to)) {
+                execute(lane, self.reject(&request, Refusal::TimedOut))?;
+            }
+        }
+        if self.requests.is_empty() {
+            return Ok(0);
+        }
+        let (mut requests, mut slice) = (std::mem::take(&mut self.requests), Slice::new(stopwatch));
+        let (mut time, mut delayed) = (stopwatch(), 0);
+        while !requests.is_empty() && slice.admits_at(time) {
+            let served = requests.serve(|request| {
+                let later_cost = payload::later_cost(&request.operation);
+                let admission = self.admit_request(now, lane, request);
+                delayed += u64::from(admission.is_none());
+                let result = admission.map_or(Ok(()), |admission| execute(lane, admission));
+                self.count_replies(lane);
+                let began = std::mem::replace(&mut time, stopwatch());
+                (result, time.since(began).max(MIN_COST) + later_cost)
+            });
+            served.transpose()?;
+        }
+        self.requests = requests;
+        Ok(delayed)
+    }
+
+    /// Whether requests wait for their turn.
+    pub fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    fn reject(&self, request: &Incoming<R>, refusal: Refusal) -> Admission<R> {
+        self.queued.remove_writes(payload::of_write(&request.operation).unwrap_or(0));
+        Admission::Rejected(request.reply_to, refusal)
+    }
+
+    /// Admits or rejects a request whose turn has come. Returns `None` if it waits for memory.
+    fn admit_request(&mut self, now: Instant, lane: &Lane<D::State>, request: Incoming<R>) -> Option<Admission<R>> {
         // Its sender has stopped waiting. Such reads would keep the lane busy long after an overload.
         if now >= request.deadline + REPLY_GRACE && !request.operation.is_write() {
             return Some(Admission::Rejected(request.reply_to, Refusal::TimedOut));
@@ -158,21 +234,27 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
 
     /// Counts the values of the lane's new replies, and rejects the reads for which there is no memory. One round can have a thousand
     /// reads, so their values count before it ends.
-    pub fn count_replies(&mut self, lane: &mut Lane<D::State>) {
+    fn count_replies(&mut self, lane: &mut Lane<D::State>) {
         let replies = lane.replies_mut();
         replies[self.counted_replies..].iter_mut().for_each(|(_, reply)| self.queued.add_reply(reply));
         self.counted_replies = replies.len();
     }
 
-    /// Like [`Lane::take_output`], but applies backpressure first, and counts the writes.
+    /// Like [`Lane::take_output`], but first continues the requests whose pages have arrived, and applies backpressure. Counts the writes.
     pub fn take_output(
         &mut self,
         now: Instant,
         stopwatch: Stopwatch,
         lane: &mut Lane<D::State>,
     ) -> Result<Output, Error> {
+        let mut slice = Slice::new(stopwatch);
+        while lane.can_resume() && slice.admits() {
+            lane.resume_request(now)?;
+            self.count_replies(lane);
+        }
         self.checkpoints.apply_backpressure(lane);
         let output = lane.take_output(now, stopwatch)?;
+        self.counted_replies = 0;
         if let Some(writes) = &output.writes {
             let bytes = payload::of_round(writes);
             self.intake.count_round(writes.round(), bytes);
@@ -191,7 +273,9 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
     /// begun.
     pub fn needs_round(&self, lane: &Lane<D::State>) -> bool {
         let has_input = self.intake.has_waiting() && self.takes_inputs();
-        has_input && self.intake.can_release(lane, self.checkpoints.disk_load(lane.state())) || lane.can_continue()
+        has_input && self.intake.can_release(lane, self.checkpoints.disk_load(lane.state()))
+            || self.has_requests() && self.takes_inputs()
+            || lane.can_continue()
     }
 
     /// Whether [`Self::begin_checkpoint`] must be called, as of the last round.
@@ -217,7 +301,13 @@ impl<D: CheckpointSpace, R: Copy> FlowControl<D, R> {
     /// Panics if an invariant is violated. Call this between rounds. `inbox_bytes` is the [size](payload) of the inputs that no round has
     /// taken yet.
     pub fn check(&self, lane: &Lane<D::State>, inbox_bytes: usize) {
-        assert_eq!(self.queued.input_bytes(), inbox_bytes + self.intake.waiting_bytes(), "only waiting inputs count");
+        let request_bytes: usize =
+            self.requests.iter().filter_map(|request| payload::of_write(&request.operation)).sum();
+        assert_eq!(
+            self.queued.input_bytes(),
+            inbox_bytes + request_bytes + self.intake.waiting_bytes(),
+            "only waiting inputs count"
+        );
         assert_eq!(self.intake.undurable_rounds(), lane.rounds_in_flight(), "each round counts until it is durable");
         self.intake.check(self.checkpoints.disk_load(lane.state()));
         self.checkpoints.check(lane.state());

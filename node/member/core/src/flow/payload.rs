@@ -1,10 +1,13 @@
-//! The sizes with which requests and messages count in memory budgets.
+//! The sizes with which requests and messages count in memory budgets, and the costs of writes.
+
+use std::time::Duration;
 
 use annulus_types::id::GroupId;
 use bytes::Bytes;
 
 use crate::lane::{Operation, Writes};
 use crate::message::{Body, PeerMessage};
+use crate::partition::keyspace::Request;
 
 /// From this size, a payload is large. Queues keep some room that only smaller ones may use.
 pub const LARGE_BYTES: usize = 64 * 1024;
@@ -12,6 +15,10 @@ pub const LARGE_BYTES: usize = 64 * 1024;
 const OVERHEAD_BYTES: usize = 256;
 /// Approximate memory of an entry or a record in addition to its payload.
 const RECORD_OVERHEAD_BYTES: usize = 96;
+/// Assumed times to send, store and apply an entry: a small one, one that reads ranges, and each byte.
+const ENTRY_COST: Duration = Duration::from_micros(20);
+const RANGES_COST: Duration = Duration::from_millis(1);
+const NANOS_PER_BYTE: u64 = 5;
 
 /// Returns whether `bytes` may be added to `used`. A payload that exceeds the limit is accepted while little is used, so that the largest
 /// value fits into each budget.
@@ -22,6 +29,16 @@ pub(super) fn fits(used: usize, bytes: usize, limit: usize) -> bool {
 /// Returns the size of a request that adds data. Other requests are small, and many of them free memory.
 pub fn of_write(operation: &Operation) -> Option<usize> {
     operation.added_bytes().filter(|bytes| *bytes > 0).map(|bytes| OVERHEAD_BYTES + bytes)
+}
+
+/// Returns the time that a request will take in later rounds, where it is not measured.
+pub(super) fn later_cost(operation: &Operation) -> Duration {
+    let of_entry = match operation {
+        Operation::Keyspace(Request::Write(_, command)) if command.reads_ranges() => RANGES_COST,
+        _ if operation.is_write() => ENTRY_COST,
+        _ => return Duration::ZERO,
+    };
+    of_entry + Duration::from_nanos(operation.added_bytes().unwrap_or(0) as u64 * NANOS_PER_BYTE)
 }
 
 /// Returns the size of a message that extends the log or the snapshot of a partition. An append without entries counts too, because it

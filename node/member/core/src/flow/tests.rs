@@ -6,7 +6,7 @@ use annulus_types::id::RequestId;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::*;
-use crate::lane::{LogBudget, Pressure, Request, Writes};
+use crate::lane::{Client, LogBudget, Pressure, Request, Writes};
 use crate::membership::tests::{id, map};
 use crate::message::Body;
 use crate::partition::{Change, Condition, Consistency, Key, Write};
@@ -59,7 +59,7 @@ fn put(bytes: usize) -> Change {
 
 fn get(consistency: Consistency, deadline: Instant, reply_to: u64) -> Incoming<u64> {
     let operation = Operation::Get { key: Key::new("key".into()).unwrap(), consistency };
-    Incoming { group: GroupId(1), operation, deadline, reply_to }
+    Incoming { group: GroupId(1), client: Client::STORE, operation, deadline, reply_to }
 }
 
 struct Store {
@@ -112,9 +112,9 @@ impl Store {
 
     fn execute(&mut self, admission: Admission<u64>) {
         match admission {
-            Admission::Request(Incoming { group, operation, deadline, reply_to }) => {
+            Admission::Request(Incoming { group, client, operation, deadline, reply_to }) => {
                 self.admitted.push(reply_to);
-                let request = Request { id: RequestId(reply_to), group, deadline, operation };
+                let request = Request { id: RequestId(reply_to), group, client, deadline, operation };
                 self.lane.step(self.now, Input::Request(request)).unwrap();
             }
             Admission::Message { from, .. } => self.admitted.push(from.get()),
@@ -134,7 +134,13 @@ impl Store {
         let operation =
             Operation::Write(Write { key, condition, change, idempotency_key: None, age_ms: 0, fence: None });
         assert!(self.flow.queued().add_request(&operation));
-        let request = Incoming { group, operation, deadline: self.now + Duration::from_secs(1), reply_to: number };
+        let request = Incoming {
+            group,
+            client: Client::STORE,
+            operation,
+            deadline: self.now + Duration::from_secs(1),
+            reply_to: number,
+        };
         self.round(|store| store.flow.admit_request(store.now, &store.lane, request));
     }
 

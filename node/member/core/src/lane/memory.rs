@@ -16,7 +16,10 @@ impl<S: State> Lane<S> {
     /// Whether another round would apply entries or serve reads, even without an input. Call this after each round, and after a
     /// checkpoint has begun.
     pub fn can_continue(&self) -> bool {
-        self.has_work_left && self.replicas().any(|replica| replica.can_continue(&self.state, self.overlay_limit))
+        self.can_resume()
+            || self.stored_pages.is_done()
+            || self.has_work_left
+                && self.replicas().any(|replica| replica.can_continue(&self.state, self.overlay_limit))
     }
 
     /// Adds the replicas with work left to the round. Their order rotates with each tick, because the overlay may have room for only some of them.
@@ -25,7 +28,10 @@ impl<S: State> Lane<S> {
         if !self.has_work_left {
             return;
         }
-        let mut groups: Vec<GroupId> = self.replicas().filter(|it| it.has_work_left()).map(Replica::group).collect();
+        let mut groups: Vec<GroupId> = Vec::new();
+        for replica in self.replicas.iter().flatten().filter(|replica| replica.has_work_left()) {
+            if replica.waits_for_pages() { self.round.has_work_left = true } else { groups.push(replica.group()) }
+        }
         let first = self.ticks as usize % groups.len().max(1);
         groups.rotate_left(first);
         groups.into_iter().for_each(|group| self.mark(group));

@@ -19,13 +19,14 @@
 
 mod catch_up;
 mod checks;
+mod cold_requests;
 mod memory;
 mod output;
 mod recovery;
 mod reports;
+mod requests;
 mod scan_many;
 mod schedule;
-mod snapshots;
 mod waiting_chunks;
 mod watches;
 
@@ -34,9 +35,10 @@ use std::sync::Arc;
 
 use annulus_types::id::{GroupId, MemberId, RequestId};
 
-use crate::changes;
+use crate::fetch::Background;
 use crate::group::Configuration;
 use crate::health::{Rank, Ranking};
+use crate::lane::cold_requests::ColdRequests;
 use crate::lane::schedule::Schedule;
 use crate::lane::waiting_chunks::WaitingChunks;
 use crate::lane::watches::Watches;
@@ -45,10 +47,7 @@ use crate::map::Map;
 use crate::map::level::MemberLevels;
 use crate::map::report::REPORT_EVERY;
 use crate::message::{Body, PeerMessage};
-use crate::partition::{keyspace, txn};
-use crate::replica::{
-    Caller, Context, Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings, Stopwatch,
-};
+use crate::replica::{Context, Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings, Stopwatch};
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
@@ -60,7 +59,9 @@ pub use crate::replica::{
     DiskState, GroupWrite, HIGHEST_RATE, Inspected, Inspection, Installed, LeaderChange, LogBudget, Pace, Staged,
     UNPACED,
 };
-pub use crate::request::{MAX_SCANNED_PARTITIONS, MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause};
+pub use crate::request::{
+    Client, MAX_SCANNED_PARTITIONS, MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause,
+};
 
 /// Maximum number of missed ticks that are processed after a pause.
 const MAX_TICKS_AT_ONCE: u32 = 20;
@@ -129,6 +130,9 @@ pub struct Lane<S> {
     overlay_limit: usize,
     /// Whether the last round has left committed entries or confirmed reads for a later one.
     has_work_left: bool,
+    cold: ColdRequests,
+    /// The pages of the next stored entries for a follower.
+    stored_pages: Background,
     /// Snapshot chunks that wait for the pressure to fall.
     waiting_chunks: WaitingChunks,
     disk: (DiskState, u64),
@@ -193,6 +197,8 @@ impl<S: State> Lane<S> {
             pressure: Pressure::None,
             overlay_limit: usize::MAX,
             has_work_left: false,
+            cold: ColdRequests::default(),
+            stored_pages: Background::default(),
             waiting_chunks: WaitingChunks::default(),
             disk: (DiskState::default(), u64::MAX),
             disk_bytes: None,
@@ -370,10 +376,6 @@ impl<S: State> Lane<S> {
     /// an error the round is incomplete, and the lane must not be used again.
     pub fn step(&mut self, now: Instant, input: Input) -> Result<(), Error> {
         match input {
-            Input::Request(request) if self.mode != Mode::Serving || self.is_hung(request.group) => {
-                self.round.replies.push((request.id, Reply::Refused(Refusal::NotLeader { leader: None })));
-                Ok(())
-            }
             Input::Peer { .. } | Input::Tick if self.mode == Mode::Paused => Ok(()),
             // The responses would collect in memory, and leaders would count on a replica that stores nothing.
             Input::Peer { message, .. } if self.is_hung(message.group) => Ok(()),
@@ -397,59 +399,6 @@ impl<S: State> Lane<S> {
                 Ok(())
             }
         }
-    }
-
-    /// Returns the reply to a get that needs no waiting, or `None` if the operation needs [`Lane::step`]. It can be
-    /// called at any time, and needs no round. `now` must be read after the request arrived.
-    pub fn get(&self, now: Instant, group: GroupId, operation: &Operation) -> Option<Reply> {
-        self.replica(group).filter(|_| self.mode == Mode::Serving)?.get(now, operation, &self.state)
-    }
-
-    fn request(&mut self, now: Instant, request: Request) -> Result<(), Error> {
-        if let Some(reply) = self.get(now, request.group, &request.operation) {
-            self.round.replies.push((request.id, reply));
-            return Ok(());
-        }
-        if let Operation::Watch(watch) = &request.operation
-            && let Some(reply) = self.watches.serve_bookmark(request.id, watch)
-        {
-            self.round.replies.push(reply);
-            return Ok(());
-        }
-        if let Operation::ScanMany { partitions, scan, consistency } = &request.operation {
-            let merged = self.scan_many(now, partitions, scan, *consistency)?;
-            self.round.replies.push((request.id, Reply::ScanMany(merged)));
-            return Ok(());
-        }
-        let refused = match &request.operation {
-            operation if operation.added_bytes().is_some() => self.pressure >= Pressure::RefuseWrites,
-            Operation::Write(_) | Operation::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)) => {
-                self.pressure >= Pressure::RefuseEntries
-            }
-            Operation::Keyspace(keyspace::Request::Write(_, keyspace::Command::Txn(_))) => {
-                self.pressure >= Pressure::RefuseEntries
-            }
-            // The remaining operations complete earlier work, which frees memory.
-            _ => false,
-        };
-        let group = request.group;
-        let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut) else {
-            self.round.replies.push((request.id, Reply::Refused(Refusal::NoReplica)));
-            return Ok(());
-        };
-        if refused {
-            self.round.replies.push((request.id, Reply::Refused(Refusal::Busy)));
-            return Ok(());
-        }
-        let caller = Caller { request: request.id, deadline: request.deadline };
-        let cx = &mut Context { now, state: &mut self.state, round: &mut self.round };
-        if let Operation::Watch(changes::Request::Changes(query)) = request.operation {
-            replica.request_changes(cx, caller, query);
-            return Ok(());
-        }
-        replica.request(cx, caller, request.operation)?;
-        self.mark(group);
-        Ok(())
     }
 
     fn peer(&mut self, now: Instant, from: MemberId, message: PeerMessage) -> Result<(), Error> {
@@ -514,6 +463,11 @@ impl<S: State> Lane<S> {
             }
         }
         self.tick_checks(now);
+        self.cold.expire(now, &mut self.round);
+        if self.rank() == Rank::Hung {
+            let (ranking, member) = (&self.ranking, self.settings.member);
+            self.cold.redirect(&mut self.round, |request| ranking.of_replica(member, request.group) == Rank::Hung);
+        }
         let every = report_ticks(&self.settings);
         if self.ticks / every != (first - 1) / every {
             self.report(now, None)?;
@@ -542,36 +496,14 @@ impl<S: State> Lane<S> {
         {
             self.peer(now, from, message)?;
         }
-        let mut has_sent_stored = false;
-        self.continue_backlogs();
-        self.round.reserve(self.dirty.len());
-        self.round.is_disk_behind = self.pressure > Pressure::None;
-        loop {
-            while let Some(group) = self.dirty.pop() {
-                self.is_dirty[group.0 as usize] = false;
-                if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut)
-                    && self.mode != Mode::Paused
-                {
-                    let cx = &mut Context { now, state: &mut self.state, round: &mut self.round };
-                    replica.drain(cx, number, stopwatch)?;
-                    self.schedule.has_inspections |= replica.has_inspection();
-                }
-            }
-            if self.round.has_stored_entries_due && !std::mem::replace(&mut has_sent_stored, true) {
-                self.send_stored_entries(now);
-                continue;
-            }
-            let moved = std::mem::take(&mut self.round.moved);
-            if moved.is_empty() {
-                break;
-            }
-            self.report(now, Some(&moved))?;
-        }
+        self.drain_replicas(now, number, stopwatch)?;
+        self.cold.end_round(now, &mut self.round);
         let Round {
             mut sends,
             gated,
             replies,
             holds,
+            cold: _,
             writes,
             readies,
             leaders,
@@ -580,13 +512,14 @@ impl<S: State> Lane<S> {
             recorded,
             map_changed,
             pace,
+            chunk_pages,
             snapshots,
             has_stored_entries_due: _,
             is_disk_behind: _,
             overlay_limit: _,
             has_work_left,
         } = std::mem::take(&mut self.round);
-        (self.round.pace, self.has_work_left) = (pace, has_work_left);
+        (self.round.pace, self.round.chunk_pages, self.has_work_left) = (pace, chunk_pages, has_work_left);
         self.watches.limit_histories(recorded, &mut self.replicas);
         self.next_chunk = snapshots.then_some(Purpose::Repair).or(self.next_chunk);
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();
@@ -604,6 +537,35 @@ impl<S: State> Lane<S> {
         let mut outdated = std::mem::take(&mut self.outdated);
         outdated.retain(|member| *member != self.settings.member);
         Ok(Output { sends, replies, holds, writes, leaders, map, outdated, abandoned })
+    }
+
+    fn drain_replicas(&mut self, now: Instant, number: u64, stopwatch: Stopwatch) -> Result<(), Error> {
+        let mut has_sent_stored = false;
+        self.continue_backlogs();
+        self.round.reserve(self.dirty.len());
+        self.round.is_disk_behind = self.pressure > Pressure::None;
+        self.round.has_stored_entries_due |= self.stored_pages.is_done();
+        loop {
+            while let Some(group) = self.dirty.pop() {
+                self.is_dirty[group.0 as usize] = false;
+                if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut)
+                    && self.mode != Mode::Paused
+                {
+                    let cx = &mut Context { now, state: &mut self.state, round: &mut self.round };
+                    replica.drain(cx, number, stopwatch)?;
+                    self.schedule.has_inspections |= replica.has_inspection();
+                }
+            }
+            if self.round.has_stored_entries_due && !std::mem::replace(&mut has_sent_stored, true) {
+                self.send_stored_entries(now);
+                continue;
+            }
+            let moved = std::mem::take(&mut self.round.moved);
+            if moved.is_empty() {
+                return Ok(());
+            }
+            self.report(now, Some(&moved))?;
+        }
     }
 
     /// Updates the state for a checkpoint and returns the base, the first record of the new WAL segment. Call this

@@ -34,7 +34,7 @@ pub struct Output {
     pub sends: Vec<(MemberId, PeerMessage)>,
     /// Replies to send now.
     pub replies: Vec<(RequestId, Reply)>,
-    /// Requests that a transaction has started or stopped to block, in that order. They only explain slow requests.
+    /// Requests that have started or stopped to wait for a transaction or the disk, in that order. They only explain slow requests.
     pub holds: Vec<(RequestId, Hold)>,
     /// Writes to persist after those of all earlier rounds. The runtime then passes the [`Durable`] to the lane.
     pub writes: Option<Writes>,

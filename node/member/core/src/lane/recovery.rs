@@ -25,6 +25,7 @@ impl<S: State> Lane<S> {
     /// Stops all replicas. A member that was paused calls this after a restart, instead of [`Lane::adopt`]. Then take the output.
     pub fn pause(&mut self) {
         self.mode = Mode::Paused;
+        self.cold.redirect(&mut self.round, |_| true);
         for replica in self.replicas.iter_mut().flatten() {
             self.waiting_chunks.forget(replica.group());
             replica.pause(&mut self.round);

@@ -34,22 +34,24 @@ impl<S: State> Lane<S> {
         let is_plain = scan.txns.is_none_or(|query| query.pause_us == 0 && query.after_index.is_none());
         let txns = scan.txns.map(|query| TxnReport { within_us: query.within_us, ..TxnReport::default() });
         let (mut merged, mut indexes) = (Page { txns, ..Page::default() }, vec![None; partitions.len()]);
-        let mut read_bytes = 0;
+        let (mut read_bytes, mut result) = (0, Ok(()));
         for (partition, index) in partitions.iter().zip(&mut indexes).take(MAX_SCANNED_PARTITIONS) {
             let replica = self.replicas.get_mut(partition.group().0 as usize).and_then(Option::as_mut);
             let Some(replica) = replica.filter(|_| is_plain && read_bytes < MAX_READ_BYTES) else { continue };
             let end = merged.items.last().filter(|_| merged.more).map(|(key, _)| &key[..]);
             let cx = Context { now, state: &mut self.state, round: &mut self.round };
-            match replica.scan_at_once(&cx, scan, consistency, end, &mut read_bytes)? {
-                Some(page) => {
+            match replica.scan_at_once(&cx, scan, consistency, end, &mut read_bytes) {
+                Ok(Some(page)) => {
                     *index = Some(replica.applied().index);
                     merge(&mut merged, page, scan.limit as usize);
                 }
                 // The read may have found damage.
-                None => self.mark(partition.group()),
+                Ok(None) => self.mark(partition.group()),
+                // The missing pages of all partitions are fetched together.
+                Err(error) => result = Err(error),
             }
         }
-        Ok(MergedPage { page: merged, indexes })
+        result.map(|()| MergedPage { page: merged, indexes })
     }
 }
 

@@ -26,7 +26,7 @@
 //! | 13 | fourth rules of partitions: a full keyspace accepts puts that don't enlarge it |
 //! | 14 | imports of keyspaces; rules for keyspaces that clients select by name; disks in reports, and [exchanges of replicas](super::balance) |
 //! | 15 | requests for [usage](crate::partition::usage); the [phases](crate::phases) of slow requests in replies; limits and audited prefixes in the policy |
-//! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file |
+//! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file; the clients of forwarded requests |
 
 pub use super::codec::SUPPORTED;
 
@@ -44,6 +44,8 @@ pub const LARGE_STORE_LEVEL: u16 = 9;
 pub const RESET_IDS_LEVEL: u16 = 10;
 /// The level from which members measure usage, enforce limits, and report the phases of slow requests.
 pub const INSIGHT_LEVEL: u16 = 15;
+/// The level from which a forwarded request names its client.
+pub const SHARES_LEVEL: u16 = 16;
 
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;

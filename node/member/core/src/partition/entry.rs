@@ -83,6 +83,17 @@ impl Command {
         if let Self::WithSteps(command, _) = self { command } else { self }
     }
 
+    /// Whether the command can read many records that it does not name.
+    pub(crate) fn can_read_many_pages(&self) -> bool {
+        match self {
+            Self::Keyspace(_, command) => command.reads_ranges() || matches!(command, keyspace::Command::Revoke(_)),
+            _ => matches!(
+                self,
+                Self::Expire | Self::Check(check::Command::Count) | Self::Restore(restore::Command::Cancel)
+            ),
+        }
+    }
+
     /// Returns the size of the keys and values of a write or a transaction.
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {

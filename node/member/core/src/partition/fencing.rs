@@ -15,7 +15,7 @@ use crate::partition::table::Error;
 const FENCE_RENEWED_AFTER_MS: u64 = 3600 * 1000;
 
 /// The fence records of a partition.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Fences {
     count: u64,
     /// The partition clock when the machine was loaded. Only for a planted bug.

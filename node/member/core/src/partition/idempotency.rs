@@ -18,7 +18,7 @@ const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60 * 1000;
 const MAX_IDEMPOTENCY_RECORDS: u64 = 16 * 1024;
 
 /// The idempotency records of a partition.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct KnownWrites {
     count: u64,
 }

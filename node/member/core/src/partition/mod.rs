@@ -59,6 +59,7 @@ mod machine;
 pub mod moment;
 mod record;
 pub mod restore;
+mod scratch;
 mod table;
 mod tallies;
 pub mod txn;

@@ -40,6 +40,11 @@ impl<'a> Table<'a> {
         self.state.get(self.id, key)
     }
 
+    /// See [`State::read_ahead`]. A loop of gets calls it after an error, so that all its pages are fetched together.
+    pub(crate) fn read_ahead(self, key: &[u8]) {
+        self.state.read_ahead(self.id, key);
+    }
+
     /// Returns a decoded record.
     pub(crate) fn read<T>(
         self,

@@ -9,6 +9,7 @@ use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::codec::{Codec, Reader, Result, Writer};
+use crate::fetch::Attempts;
 use crate::state::{self, State, TableId, View, Visit};
 
 /// Number of reads that [`Counting`] remembers. A write usually replaces a record that was just read.
@@ -110,6 +111,9 @@ impl<'a> Counting<'a> {
     fn replace(&mut self, table: TableId, key: &[u8], value: Option<&[u8]>, is_new: bool) -> bool {
         let read = self.reads.get_mut().iter_mut().find_map(|read| read.take_if(|(read, _)| read.is(key)));
         let known = read.map(|(_, old)| old).or(is_new.then_some(None));
+        if known.is_none() && self.change.is_err() {
+            self.state.read_ahead(table, key);
+        }
         let (true, Ok(change)) = (is_counted(key, self.uncounted.as_deref()), &mut self.change) else {
             return known == Some(None);
         };
@@ -126,6 +130,8 @@ impl<'a> Counting<'a> {
     }
 }
 
+impl Attempts for Counting<'_> {}
+
 impl State for Counting<'_> {
     fn get(&self, table: TableId, key: &[u8]) -> std::result::Result<Option<Bytes>, state::Error> {
         let value = self.state.get(table, key)?;
@@ -135,6 +141,10 @@ impl State for Counting<'_> {
             reads[0] = Some((ReadKey::new(key), value.clone()));
         }
         Ok(value)
+    }
+
+    fn read_ahead(&self, table: TableId, key: &[u8]) {
+        self.state.read_ahead(table, key);
     }
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {

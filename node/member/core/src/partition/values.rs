@@ -32,7 +32,8 @@ pub(super) fn get_at(table: Table<'_>, key: &Key, clock_ms: u64) -> Result<Optio
 pub(super) fn get_many(table: Table<'_>, keys: &[Key]) -> Result<Option<Vec<Option<Item>>>, Error> {
     let (mut items, mut bytes) = (Vec::with_capacity(keys.len()), 0);
     for key in keys {
-        let item = get(table, key)?;
+        let item =
+            get(table, key).inspect_err(|_| keys.iter().for_each(|key| table.read_ahead(&value_key(key.bytes()))))?;
         bytes += item.as_ref().map_or(0, |item| item.value.len());
         if bytes > txn::MAX_READ_BYTES {
             return Ok(None);

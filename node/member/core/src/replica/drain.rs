@@ -56,6 +56,7 @@ impl Replica {
                 break;
             }
         }
+        self.records.read_ahead(cx.state, &self.node);
         self.records.end_round(cx, &self.node, first_send);
         cx.round.has_work_left |= self.has_work_left();
         if self.records.has_backlog_for(cx.now, self.node.tick_interval()) {
@@ -190,7 +191,7 @@ impl Replica {
 
     fn apply_next(&mut self, cx: &mut Context) -> Result<(), Error> {
         let Self { node, records, .. } = self;
-        let mut entry = records.apply_next(cx, node)?;
+        let Some(mut entry) = records.apply_next(cx, node)? else { return Ok(()) };
         self.comparison.note_applied(node);
         self.watchers.record_changes(node, records, &entry, cx.round);
         match &mut entry.result {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId};
 
+use crate::fetch::Background;
 use crate::health::Rank;
 use crate::message::PeerMessage;
 use crate::replica::checks::inspection::{Inspected, Inspection};
@@ -102,10 +103,11 @@ impl Replica {
     pub(crate) fn send_stored_entries(
         &mut self,
         state: &mut dyn State,
+        pages: &mut Background,
         in_flight: &mut BTreeMap<MemberId, u64>,
         max_bytes: u64,
     ) -> bool {
-        self.node.send_stored_entries(state, in_flight, max_bytes)
+        self.node.send_stored_entries(state, pages, in_flight, max_bytes)
     }
 
     /// Returns the purpose, request time, group and receiver of each queued or active snapshot.

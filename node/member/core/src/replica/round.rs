@@ -1,13 +1,16 @@
 //! The context of a call to a replica, and the output of one round of a lane's replicas.
 
+use std::sync::Arc;
+
 use annulus_types::id::{GroupId, MemberId, RequestId};
 
+use crate::fetch::{Background, Fetch};
 use crate::message::PeerMessage;
 use crate::partition::txn;
 use crate::phases::Hold;
 use crate::replica::pace::Pace;
 use crate::replica::write::GroupWrite;
-use crate::request::Reply;
+use crate::request::{Client, Operation, Reply};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -18,6 +21,35 @@ pub struct Context<'a> {
     pub round: &'a mut Round,
 }
 
+/// The request that gets a reply, and the time until which it waits.
+#[derive(Debug, Clone, Copy)]
+pub struct Caller {
+    pub request: RequestId,
+    pub client: Client,
+    pub deadline: Instant,
+}
+
+/// A request that has missed pages.
+#[derive(Debug)]
+pub(crate) struct ColdRequest {
+    pub(crate) group: GroupId,
+    pub(crate) caller: Caller,
+    pub(crate) operation: Operation,
+    pub(crate) fetch: Arc<dyn Fetch>,
+    /// See [`Earlier`].
+    pub(crate) confirmed_in: Option<u64>,
+    /// Whether the fetch holds pages already.
+    pub(crate) has_started: bool,
+}
+
+/// The progress of a request before its current attempt.
+#[derive(Debug, Default)]
+pub(crate) struct Earlier {
+    pub(crate) fetch: Option<Arc<dyn Fetch>>,
+    /// The term in which a quorum has confirmed the leader for this read.
+    pub(crate) confirmed_in: Option<u64>,
+}
+
 /// Collects the messages, writes and replies of a round.
 #[derive(Debug, Default)]
 pub struct Round {
@@ -25,8 +57,9 @@ pub struct Round {
     /// Messages that must wait until this round's writes are durable.
     pub(crate) gated: Vec<(MemberId, PeerMessage)>,
     pub(crate) replies: Vec<(RequestId, Reply)>,
-    /// Requests that a transaction has started or stopped to block.
+    /// Requests that have started or stopped to wait for a transaction or the disk.
     pub(crate) holds: Vec<(RequestId, Hold)>,
+    pub(crate) cold: Vec<ColdRequest>,
     pub(crate) writes: Vec<GroupWrite>,
     /// The number of Raft's `Ready` for each group that wrote.
     pub(crate) readies: Vec<(GroupId, Option<u64>)>,
@@ -41,6 +74,8 @@ pub struct Round {
     pub(crate) map_changed: bool,
     /// The snapshot rate limiter, which is carried over to the next round.
     pub(crate) pace: Pace,
+    /// The pages of the next snapshot chunk, which are carried over too.
+    pub(crate) chunk_pages: Background,
     /// Whether more snapshot chunks may be ready, because a snapshot was requested or a chunk was acknowledged.
     pub(crate) snapshots: bool,
     /// Whether a follower waits for entries that its leader has on the disk.
@@ -60,6 +95,20 @@ impl Round {
 
     pub(crate) fn reply_to_all(&mut self, requests: impl IntoIterator<Item = RequestId>, reply: &Reply) {
         self.replies.extend(requests.into_iter().map(|request| (request, reply.clone())));
+    }
+
+    /// Lets a request wait for its missing pages.
+    pub(crate) fn set_aside(
+        &mut self,
+        group: GroupId,
+        caller: Caller,
+        operation: Operation,
+        fetch: Arc<dyn Fetch>,
+        earlier: &Earlier,
+    ) {
+        let (confirmed_in, has_started) = (earlier.confirmed_in, earlier.fetch.is_some());
+        self.holds.push((caller.request, Hold::Fetch));
+        self.cold.push(ColdRequest { group, caller, operation, fetch, confirmed_in, has_started });
     }
 
     /// Makes room for the usual output of `groups` replicas. Messages are large, so growing lists would copy much.

@@ -5,6 +5,7 @@ use annulus_types::key::Consistency;
 
 use crate::bugs::{Bug, planted};
 use crate::changes;
+use crate::fetch::Attempted;
 use crate::partition::{Command, Page, Scan, check, keyspace, txn, usage};
 use crate::replica::Replica;
 use crate::replica::error::Error;
@@ -12,7 +13,7 @@ use crate::replica::records::machine::Machine;
 use crate::replica::requests::admission::{self, Admission};
 use crate::replica::requests::reader::Reader;
 use crate::replica::requests::txns::finish_queue::may_wait;
-use crate::replica::round::{Context, Round};
+use crate::replica::round::{Context, Earlier, Round};
 use crate::replica::slice::Slice;
 use crate::replica::waiting::{Caller, Waiting};
 use crate::request::{Operation, Refusal, Reply};
@@ -23,9 +24,6 @@ impl Replica {
     /// Returns the reply to a get, if this replica may read the key now. In all other cases, also after a failed read,
     /// [`Self::request`] decides.
     pub(crate) fn get(&self, now: Instant, operation: &Operation, state: &dyn State) -> Option<Reply> {
-        if !operation.is_get() {
-            return None;
-        }
         self.reader(now, state)?.get_at_once(&self.leadership, operation)
     }
 
@@ -55,8 +53,14 @@ impl Replica {
     }
 
     /// Handles a client request. The reply is added to this round or a later one.
-    pub fn request(&mut self, cx: &mut Context, caller: Caller, operation: Operation) -> Result<(), Error> {
-        let handled = self.handle_request(cx, caller, operation);
+    pub(crate) fn request(
+        &mut self,
+        cx: &mut Context,
+        caller: Caller,
+        operation: Operation,
+        earlier: &Earlier,
+    ) -> Result<(), Error> {
+        let handled = self.handle_request(cx, caller, operation, earlier);
         if self.records.unless_damaged(handled, cx.state)?.is_none() {
             cx.round.reply(caller.request, Reply::Refused(Refusal::NoReplica));
         }
@@ -64,15 +68,29 @@ impl Replica {
     }
 
     /// After an error, the request has had no effect and has no reply.
-    fn handle_request(&mut self, cx: &mut Context, caller: Caller, operation: Operation) -> Result<(), Error> {
+    fn handle_request(
+        &mut self,
+        cx: &mut Context,
+        caller: Caller,
+        operation: Operation,
+        earlier: &Earlier,
+    ) -> Result<(), Error> {
         let Self { node, records, leadership, requests, .. } = self;
         let request = Waiting { caller, content: &operation };
-        match requests.admit(cx, node, records, leadership, request, self.map_leader.commands_waiting())? {
-            Admission::Serve if operation.is_write() => self.serve_write(cx, caller, operation)?,
-            Admission::Serve => self.serve_read(cx, caller, operation)?,
-            Admission::Reply(reply) => cx.round.reply(caller.request, reply),
-            Admission::WaitForPause => requests.wait_for_pause(caller, operation),
-            Admission::WaitForRelease(resource) => requests.txns_mut().block(caller, operation, resource, cx.round),
+        cx.state.begin_attempt(earlier.fetch.clone());
+        let mut admission = requests.admit(cx, node, records, leadership, request, self.map_leader.commands_waiting());
+        if matches!(admission, Ok(Admission::Serve)) && !operation.is_write() {
+            admission = self.serve_read(cx, caller, &operation, earlier).and(admission);
+        }
+        match Attempted::end(cx.state, admission)? {
+            Attempted::Missed(fetch) => cx.round.set_aside(self.group(), caller, operation, fetch, earlier),
+            Attempted::Done(Admission::Serve) if operation.is_write() => self.serve_write(cx, caller, operation)?,
+            Attempted::Done(Admission::Serve) => {}
+            Attempted::Done(Admission::Reply(reply)) => cx.round.reply(caller.request, reply),
+            Attempted::Done(Admission::WaitForPause) => self.requests.wait_for_pause(caller, operation),
+            Attempted::Done(Admission::WaitForRelease(resource)) => {
+                self.requests.txns_mut().block(caller, operation, resource, cx.round);
+            }
         }
         Ok(())
     }
@@ -117,16 +135,23 @@ impl Replica {
         Ok(())
     }
 
-    fn serve_read(&mut self, cx: &mut Context, caller: Caller, operation: Operation) -> Result<(), Error> {
+    fn serve_read(
+        &mut self,
+        cx: &mut Context,
+        caller: Caller,
+        operation: &Operation,
+        earlier: &Earlier,
+    ) -> Result<(), Error> {
         let Self { node, records, .. } = self;
         let is_current = match operation.consistency() {
+            _ if earlier.confirmed_in == Some(node.term()) => true,
             Some(Consistency::Stale) => true,
             Some(Consistency::Linearizable) => self.leadership.may_read(node, cx.now),
             Some(Consistency::Quorum) | None => false,
         };
         if let Operation::Keyspace(keyspace::Request::Changes(name, query)) = operation {
-            self.watchers.request_keyspace_changes(cx, node, records, caller, name, query)?;
-        } else if let Operation::Usage(usage::Request::Count(prefixes)) = &operation
+            self.watchers.request_keyspace_changes(cx, node, records, caller, name.clone(), query.clone())?;
+        } else if let Operation::Usage(usage::Request::Count(prefixes)) = operation
             && !records.is_restoring(node)
             && let Some(partition) = records.partition_mut()
         {
@@ -134,10 +159,10 @@ impl Replica {
             let counts = partition.count_prefixes(cx.state, prefixes)?;
             cx.round.reply(caller.request, Reply::Usage(usage::Response::Counts(counts)));
         } else if is_current {
-            let reply = self.read(cx, &operation)?;
+            let reply = self.read(cx, operation)?;
             cx.round.reply(caller.request, reply);
         } else {
-            self.requests.wait_for_quorum(caller, operation);
+            self.requests.wait_for_quorum(caller, operation.clone());
         }
         Ok(())
     }
@@ -173,7 +198,7 @@ impl Replica {
             if caller.deadline <= cx.now {
                 cx.round.reply(caller.request, Reply::Refused(Refusal::TimedOut));
             } else {
-                self.request(cx, caller, operation)?;
+                self.request(cx, caller, operation, &Earlier::default())?;
             }
         }
         while let Some((resource, numbers)) = self.requests.txns_mut().next_released() {
@@ -188,9 +213,17 @@ impl Replica {
                 self.requests.txns_mut().block(caller, operation, resource, cx.round);
                 continue;
             }
+            cx.state.begin_attempt(None);
             let reply = self.read(cx, &operation);
-            let reply = self.records.unless_damaged(reply, cx.state)?.filter(|_| !self.is_damaged());
-            cx.round.reply(caller.request, reply.unwrap_or(Reply::Refused(Refusal::NoReplica)));
+            match self.records.unless_damaged(Attempted::end(cx.state, reply), cx.state)?.filter(|_| !self.is_damaged())
+            {
+                Some(Attempted::Done(reply)) => cx.round.reply(caller.request, reply),
+                Some(Attempted::Missed(fetch)) => {
+                    let earlier = Earlier { fetch: None, confirmed_in: Some(self.term()) };
+                    cx.round.set_aside(self.group(), caller, operation, fetch, &earlier);
+                }
+                None => cx.round.reply(caller.request, Reply::Refused(Refusal::NoReplica)),
+            }
         }
         Ok(())
     }
@@ -199,8 +232,8 @@ impl Replica {
     fn retry_blocked(&mut self, cx: &mut Context, number: u64, released: Option<&txn::Resource>) -> Result<(), Error> {
         let now = cx.now;
         let may_read = || self.leadership.may_read(&self.node, now);
-        match self.requests.txns_mut().unblock(cx, &self.records, number, released, may_read)? {
-            Some(Waiting { caller, content: operation }) => self.request(cx, caller, operation),
+        match self.requests.txns_mut().unblock(cx, &self.records, number, released, may_read) {
+            Some(Waiting { caller, content: operation }) => self.request(cx, caller, operation, &Earlier::default()),
             None => Ok(()),
         }
     }

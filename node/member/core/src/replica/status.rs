@@ -12,7 +12,6 @@ use crate::partition::{Partition, check};
 use crate::recovery::GroupCopy;
 use crate::replica::Replica;
 use crate::replica::divergence::{Divergence, Divergences, has_majority_without};
-use crate::replica::error::Error;
 use crate::replica::records::damage::Damage;
 use crate::replica::records::survey;
 use crate::state::{State, TableId};
@@ -160,8 +159,9 @@ impl Replica {
     }
 
     /// Returns the number of open transactions and the age of the oldest, in milliseconds.
-    pub fn open_txns(&self, now: Instant, state: &dyn State) -> Result<(usize, u64), Error> {
-        self.records.machine().open_txns(state, self.records.clock_ms(now))
+    pub fn open_txns(&self, now: Instant) -> (usize, u64) {
+        let clock_ms = self.records.clock_ms(now);
+        self.partition().map_or((0, 0), |partition| (partition.open_count(), partition.oldest_txn_age_ms(clock_ms)))
     }
 
     /// Returns the number of moments, and the size of their saved records.
@@ -211,6 +211,21 @@ impl Replica {
     /// Whether the last round had no time for some committed entries.
     pub(crate) fn is_out_of_time(&self) -> bool {
         self.records.is_out_of_time(&self.node)
+    }
+
+    /// Whether another entry that reads ranges must wait.
+    pub(crate) fn has_many_ranges(&self) -> bool {
+        self.requests.has_many_ranges(&self.node)
+    }
+
+    /// Whether the next entry has missed pages. They may have arrived.
+    pub(crate) fn has_cold_entry(&self) -> bool {
+        self.records.next_fetch(&self.node).is_some()
+    }
+
+    /// Whether the work that is left waits for the disk.
+    pub(crate) fn waits_for_pages(&self) -> bool {
+        self.records.waits_for_pages(&self.node) && !self.requests.has_ready_read(&self.node)
     }
 
     /// Whether the last round has left committed entries or confirmed reads for a later one.

@@ -4,16 +4,10 @@ use std::collections::VecDeque;
 
 use annulus_types::id::RequestId;
 
+pub use crate::replica::round::Caller;
 use crate::replica::round::Round;
 use crate::request::Reply;
 use crate::time::Instant;
-
-/// The request that gets a reply, and the time until which it waits.
-#[derive(Debug, Clone, Copy)]
-pub struct Caller {
-    pub request: RequestId,
-    pub deadline: Instant,
-}
 
 /// A request that has no reply yet.
 #[derive(Debug)]
@@ -100,6 +94,14 @@ impl<T> WaitList<T> {
             round.reply(caller.request, reply);
             false
         });
+    }
+
+    /// Removes and returns the requests whose content matches.
+    pub fn take_if(&mut self, matches: impl Fn(&T) -> bool) -> Vec<Waiting<T>> {
+        let mut all = Vec::from(std::mem::take(&mut self.0));
+        let taken = all.extract_if(.., |waiting| matches(&waiting.content)).collect();
+        self.0 = all.into();
+        taken
     }
 
     /// Removes the requests that match.

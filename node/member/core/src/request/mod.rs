@@ -6,6 +6,7 @@ pub use annulus_types::UnknownCause;
 use annulus_types::id::{GroupId, MemberId, PartitionId, RequestId};
 use annulus_types::key::{Consistency, Key};
 use annulus_types::record::Record;
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::changes;
@@ -33,8 +34,23 @@ pub struct Request {
     /// Assigned by the runtime, and returned with the reply.
     pub id: RequestId,
     pub group: GroupId,
+    pub client: Client,
     pub deadline: Instant,
     pub operation: Operation,
+}
+
+/// The hash of a subject, or of the address of a client without one. It selects a [share](crate::shares), and grants no right.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Client(pub u64);
+
+impl Client {
+    /// The store itself, and all clients of a member that can't send their names.
+    pub const STORE: Self = Self(0);
+
+    /// Returns the client with this name or address.
+    pub fn named(name: &[u8]) -> Self {
+        Self(Tally::of_parts(&[name]).hash)
+    }
 }
 
 /// An operation on a partition or on the map group.
@@ -144,6 +160,45 @@ impl Operation {
     /// Returns whether the operation reads at most one key. Usually it needs no round.
     pub fn is_get(&self) -> bool {
         matches!(self, Self::Get { .. }) || matches!(self, Self::Keyspace(request) if request.is_get())
+    }
+
+    /// Returns whether the operation goes before others. It keeps a lease, ends the wait of other requests, or shows the store's health.
+    pub fn is_urgent(&self) -> bool {
+        use keyspace::{Command, Read, Request};
+        match self {
+            Self::Lock(command) => !matches!(command, lock::Command::Acquire(_)),
+            Self::Moment(request) => !matches!(request, moment::Request::Read(_)),
+            Self::Keyspace(Request::Write(_, Command::KeepAlive(_)) | Request::Read(_, Read::Status, _))
+            | Self::Txn(txn::Command::Finish(_) | txn::Command::Probe(_))
+            | Self::ReadMap { .. }
+            | Self::ChangeMap(_)
+            | Self::ReadPlan
+            | Self::ReadPolicy { .. }
+            | Self::ReplacePolicy(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Returns whether an overloaded lane rejects the operation early. The rejection of any other would waste earlier work.
+    pub fn is_new_work(&self) -> bool {
+        use keyspace::{Read, Request};
+        match self {
+            Self::Keyspace(
+                Request::Read(_, Read::Page(..) | Read::Values(..) | Read::Await(_), _) | Request::Changes(..),
+            )
+            | Self::Watch(_)
+            | Self::Moment(_) => false,
+            _ => !self.is_urgent(),
+        }
+    }
+
+    /// Returns whether a waiting operation is dropped when its client disconnects. The others free something, or belong to the store.
+    pub fn ends_with_client(&self) -> bool {
+        match self {
+            Self::Write(_) | Self::Keyspace(keyspace::Request::Write(..)) => self.added_bytes().is_some(),
+            Self::Watch(_) | Self::Keyspace(keyspace::Request::Changes(..)) => false,
+            _ => !self.is_write() || self.waits_for_lock(),
+        }
     }
 
     /// Returns whether the operation can wait in the queue of a lock.
@@ -272,4 +327,11 @@ pub enum Refusal {
     TimedOut,
     /// The partition is being restored, or waits for a restore. Only from format level 7.
     Restoring,
+}
+
+impl Refusal {
+    /// Returns the refusal of a request that has waited too long for its turn.
+    pub(crate) fn after_wait(now: Instant, deadline: Instant) -> Self {
+        if deadline <= now { Self::TimedOut } else { Self::Busy }
+    }
 }

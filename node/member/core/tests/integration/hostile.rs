@@ -15,6 +15,7 @@ use annulus_core::map::{self, Desired, GroupReport, Intent, Map, Member, MemberS
 use annulus_core::message::{Body, Chunk, PeerMessage, Stream};
 use annulus_core::partition::{Command, Consistency, Entry, Key, Rules};
 use annulus_core::replica::{Configuration, Configure, Error, Settings};
+use annulus_core::request::Client;
 use annulus_core::state::MemoryState;
 use annulus_core::time::Instant;
 use bytes::Bytes;
@@ -298,7 +299,7 @@ impl Victim {
         let is_about_map =
             matches!(operation, Operation::ChangeMap(_) | Operation::ReadPlan | Operation::ReadHistory { .. });
         let group = if is_about_map { GroupId::MAP } else { GroupId(1) };
-        let request = Request { id: RequestId(self.requests), group, deadline, operation };
+        let request = Request { id: RequestId(self.requests), group, client: Client::STORE, deadline, operation };
         self.lane.step(self.now, Input::Request(request))
     }
 

@@ -85,9 +85,10 @@ pub async fn serve<R: Router + 'static>(
     };
     let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
     let serving = server.run(shutdown, |tasks, accepted| {
+        let client = client_tasks::identify(None, accepted.source());
         let connection = Rc::clone(&edge).serve_connection(accepted.closable_by(&sockets));
         match port {
-            Port::Client => tasks.spawn_local(Sliced::new(connection)),
+            Port::Client => tasks.spawn_local(Sliced::new(client, connection)),
             Port::Admin => tasks.spawn_local(connection),
         };
     });

@@ -66,7 +66,13 @@ const GAUGES: [LaneMetric; 14] = [
     ),
 ];
 
-const COUNTERS: [LaneMetric; 4] = [
+const COUNTERS: [LaneMetric; 6] = [
+    ("lane_blocking_reads", "Reads of the disk for which a whole round has waited", |lane| {
+        lane.blocking_reads.load(Ordering::Relaxed)
+    }),
+    ("lane_dropped_requests", "Requests that the lane has rejected or dropped before their turn", |lane| {
+        lane.dropped_requests.load(Ordering::Relaxed)
+    }),
     ("lane_written_rounds", "Rounds that wrote to the write-ahead log", |lane| {
         lane.written_rounds.load(Ordering::Relaxed)
     }),

@@ -18,6 +18,7 @@ use annulus_core::health::Rank;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
+use annulus_core::map::level::SHARES_LEVEL;
 use annulus_core::partition::Consistency;
 use annulus_core::phases::Phases;
 use annulus_core::recovery::{self, Phase, Survey};
@@ -33,12 +34,11 @@ use super::integrity::IntegrityReader;
 use super::membership::Membership;
 use crate::admin_calls::call::Call;
 use crate::admin_calls::{bootstrap_check, identify, recovery_step};
+use crate::client_tasks;
 use crate::router::{BootstrapError, Identified, Leadership, NodeStatus, Router, timing};
 use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, Waiting, WaitsFor};
 use crate::security::Security;
 
-/// A get that needs no round has read from the disk if it takes this time.
-const READ_FROM_DISK: Duration = Duration::from_micros(200);
 /// Largest response to a question.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 
@@ -128,20 +128,16 @@ impl NodeRouter {
         if target == Target::Here
             && let Some(reply) = self.lanes.get(self.parts.shared.lane_of(group), group, &operation)
         {
-            let took = self.parts.clock.now().since(now);
-            if took >= READ_FROM_DISK {
-                timing::add(Phases { disk_us: Phases::micros(took), ..Phases::default() });
-            }
             return Attempt::Served(Some(reply));
         }
         let is_write = operation.is_write();
-        let waits_for_lock = operation.waits_for_lock();
+        let (client, is_armed) = (client_tasks::client(), operation.ends_with_client());
         let until = deadline + REPLY_GRACE;
         let (waiting, receiver) = match target {
             Target::Here => {
                 let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, member, until });
                 let reply_to = ReplyTo::Local(waiting.number());
-                let input = LaneInput::Request { group, operation: operation.into_owned(), deadline, reply_to };
+                let input = LaneInput::Request { group, client, operation: operation.into_owned(), deadline, reply_to };
                 if self.lanes.send(self.parts.shared.lane_of(group), input).is_err() {
                     return Attempt::Busy;
                 }
@@ -156,14 +152,15 @@ impl NodeRouter {
                 let timeout_ms = u32::try_from(deadline.since(now).as_millis()).unwrap_or(u32::MAX);
                 let ticket = Ticket { life: self.parts.shared.life, number: waiting.number() };
                 let mut frame = FrameWriter::default();
-                frame.push_forward(ticket, group, timeout_ms, &operation);
-                if !self.parts.links.forward(member, frame.finish()) {
+                let client = self.map().filter(|map| map.level >= SHARES_LEVEL).map(|_| client);
+                frame.push_forward(client, ticket, group, timeout_ms, &operation);
+                if !self.parts.links.forward(member, frame.finish(), operation.is_urgent()) {
                     return Attempt::NotSent;
                 }
                 (waiting, receiver)
             }
         };
-        let cancel = CancelOnDrop { router: self, target, group, number: waiting.number(), is_armed: waits_for_lock };
+        let cancel = CancelOnDrop { router: self, target, group, number: waiting.number(), is_armed };
         Attempt::Sent { receiver, cancel, _waiting: waiting }
     }
 }
@@ -366,7 +363,7 @@ impl Future for Attempt<'_> {
     }
 }
 
-/// Cancels a lock wait at the leader if the client disconnects before the reply.
+/// Cancels a request at the leader if the client disconnects before the reply.
 struct CancelOnDrop<'a> {
     router: &'a NodeRouter,
     target: Target,
@@ -381,7 +378,7 @@ impl Drop for CancelOnDrop<'_> {
             return;
         }
         let NodeParts { shared, links, .. } = &self.router.parts;
-        // If the message is dropped, the request leaves the lock's queue when its wait expires.
+        // If the message is dropped, the request continues until its deadline.
         match self.target {
             Target::Here => {
                 let input = LaneInput::Cancel { group: self.group, reply_to: ReplyTo::Local(self.number) };
@@ -391,7 +388,7 @@ impl Drop for CancelOnDrop<'_> {
                 let ticket = Ticket { life: shared.life, number: self.number };
                 let mut frame = FrameWriter::default();
                 frame.push(&Item::Cancel { ticket, group: self.group });
-                links.send(member, frame.finish());
+                links.forward(member, frame.finish(), true);
             }
         }
     }

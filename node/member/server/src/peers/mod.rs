@@ -32,7 +32,7 @@ use annulus_core::clones::Claim;
 use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item, read_header, read_payload};
 use annulus_core::health::Path;
 use annulus_core::id::MemberId;
-use annulus_core::lane::{Refusal, Reply};
+use annulus_core::lane::{Client, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::message::Body;
 use annulus_http::Stream;
@@ -106,7 +106,8 @@ impl Peers {
                     batch.reserve(std::mem::take(&mut left));
                     batch.push(message);
                 }
-                Item::Forward(forward) => self.forwarded(from, forward),
+                Item::Forward(forward) => self.forwarded(from, Client::STORE, forward),
+                Item::ForwardFor(client, forward) => self.forwarded(from, client, forward),
                 Item::Forwarded { ticket, reply } => {
                     // Ignore replies to requests of an earlier process.
                     let number = ticket.number_in(self.shared.life);
@@ -122,7 +123,7 @@ impl Peers {
                 Item::Relayed { from: origin, frame } => self.deliver_relayed(origin, from, &frame),
                 Item::Cancel { ticket, group } => {
                     let input = LaneInput::Cancel { group, reply_to: ReplyTo::Peer(from, ticket) };
-                    // If the inbox is full, the request leaves the lock's queue when its wait expires.
+                    // If the inbox is full, the request continues until its deadline.
                     let _ = self.lanes.send(self.shared.lane_of(group), input);
                 }
                 Item::Map(map) => self.offer_map(from, map),
@@ -156,10 +157,10 @@ impl Peers {
         }
     }
 
-    fn forwarded(&self, from: MemberId, forward: Forward) {
+    fn forwarded(&self, from: MemberId, client: Client, forward: Forward) {
         let Forward { ticket, group, timeout_ms, operation } = forward;
         let deadline = self.clock.now() + Duration::from_millis(u64::from(timeout_ms));
-        let input = LaneInput::Request { group, operation, deadline, reply_to: ReplyTo::Peer(from, ticket) };
+        let input = LaneInput::Request { group, client, operation, deadline, reply_to: ReplyTo::Peer(from, ticket) };
         if self.lanes.send(self.shared.lane_of(group), input).is_err() {
             let reply = Reply::Refused(Refusal::Busy);
             let mut frame = FrameWriter::default();

@@ -20,8 +20,10 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::messages::LaneInput;
 
-/// Maximum number of queued requests.
+/// Maximum number of queued requests. Each round passes all of them to the flow control.
 const MAX_REQUESTS: usize = 8192;
+/// Number of those places that only urgent requests and cancellations may take.
+const URGENT_PLACES: usize = 1024;
 /// Maximum number of other inputs. Most of them have the messages of a whole round.
 const MAX_MESSAGES: usize = 2048;
 /// Above this weight, the lane's own thread runs the round. The wake-up then costs little per input, and the producer
@@ -29,9 +31,7 @@ const MAX_MESSAGES: usize = 2048;
 const MAX_INLINE_WEIGHT: usize = 128;
 /// Weight of an input that may be slow regardless of its size.
 const HEAVY: usize = MAX_INLINE_WEIGHT + 1;
-/// The weight of a scan, which may read some mebibytes.
-const SCAN: usize = MAX_ROUND_WEIGHT / 2;
-/// A round stops taking inputs from a queue at this weight.
+/// A round stops taking messages at this weight.
 const MAX_ROUND_WEIGHT: usize = 32 * MAX_INLINE_WEIGHT;
 /// The weight of a request for one key.
 const REQUEST: usize = 4;
@@ -91,7 +91,11 @@ impl Inbox {
     /// Queues an input, and returns whether that input is light.
     pub(super) fn put(&self, mut input: LaneInput) -> Result<bool, InboxFull> {
         match &mut input {
-            LaneInput::Request { operation, .. } if !self.queued.add_request(operation) => return Err(InboxFull),
+            LaneInput::Request { operation, .. }
+                if !self.has_place(operation) || !self.queued.add_request(operation) =>
+            {
+                return Err(InboxFull);
+            }
             LaneInput::Peer { messages, .. } => messages.retain(|message| self.queued.add_message(message)),
             _ => {}
         }
@@ -116,20 +120,24 @@ impl Inbox {
         Ok(weight < HEAVY)
     }
 
+    fn has_place(&self, operation: &Operation) -> bool {
+        self.requests.sender.len() < MAX_REQUESTS - URGENT_PLACES || operation.is_urgent()
+    }
+
     /// Returns the requests for one round. They have all arrived before this call, and each stays queued until the iterator returns it.
     pub(super) fn requests(&self) -> impl Iterator<Item = LaneInput> {
-        self.take_from(&self.requests)
+        self.take_from(&self.requests, usize::MAX)
     }
 
     /// Like [`Self::requests`], for all other inputs.
     pub(super) fn messages(&self) -> impl Iterator<Item = LaneInput> {
-        self.take_from(&self.messages)
+        self.take_from(&self.messages, MAX_ROUND_WEIGHT)
     }
 
-    fn take_from(&self, queue: &Queue) -> impl Iterator<Item = LaneInput> {
+    fn take_from(&self, queue: &Queue, max_weight: usize) -> impl Iterator<Item = LaneInput> {
         let mut taken = 0;
         (0..queue.receiver.len()).map_while(move |_| {
-            let input = (taken < MAX_ROUND_WEIGHT).then(|| queue.receiver.try_recv().ok())??;
+            let input = (taken < max_weight).then(|| queue.receiver.try_recv().ok())??;
             let weight = weight(&input);
             taken += weight;
             self.weight.fetch_sub(weight, Ordering::Relaxed);
@@ -151,8 +159,7 @@ impl Inbox {
     }
 }
 
-/// Estimates the cost of an input. The estimate is too low for a read that misses the cache, which blocks its thread on
-/// the disk.
+/// Estimates the cost of an input.
 fn weight(input: &LaneInput) -> usize {
     match input {
         LaneInput::Request {
@@ -164,11 +171,6 @@ fn weight(input: &LaneInput) -> usize {
         LaneInput::Cancel { .. } => REQUEST,
         LaneInput::Request { operation: Operation::Write(write), .. } => REQUEST + write.size() / BYTES_PER_WEIGHT,
         LaneInput::Peer { messages, .. } => messages.iter().map(weight_of_message).sum(),
-        LaneInput::Request {
-            operation:
-                Operation::Scan { .. } | Operation::ScanMany { .. } | Operation::ListLocks { .. } | Operation::Usage(_),
-            ..
-        } => SCAN,
         LaneInput::Request { operation: Operation::Watch(request), .. } => weight_of_watch(request),
         LaneInput::Request { operation: Operation::Keyspace(request), .. } => weight_of_keyspace(request),
         LaneInput::Request { .. }
@@ -195,12 +197,11 @@ fn weight_of_keyspace(request: &keyspace::Request) -> usize {
     use keyspace::{Command, Read, Request};
     match request {
         Request::Write(_, Command::Txn(txn)) | Request::Read(_, Read::Txn(txn), _) => {
-            txn.single_keys().map_or(SCAN / 4, |keys| REQUEST / 2 * (keys + 1)) + txn.bytes() / BYTES_PER_WEIGHT
+            txn.single_keys().map_or(HEAVY, |keys| REQUEST / 2 * (keys + 1)) + txn.bytes() / BYTES_PER_WEIGHT
         }
         Request::Write(_, Command::KeepAlive(leases)) => REQUEST + leases.len(),
         Request::Write(_, Command::Grant { .. }) | Request::Read(_, Read::Status | Read::Await(_), _) => REQUEST,
         Request::Changes(_, query) if query.waits => REQUEST,
-        Request::Changes(..) | Request::Read(_, Read::Page(..) | Read::Values(..), _) => SCAN,
         _ => HEAVY,
     }
 }
@@ -236,6 +237,7 @@ fn weight_of_message(message: &PeerMessage) -> usize {
 #[cfg(test)]
 mod tests {
     use annulus_core::id::{GroupId, MemberId};
+    use annulus_core::lane::Client;
     use annulus_core::partition::{Change, Condition, Consistency, Key, Scan, Write};
     use annulus_core::time::Instant;
     use bytes::Bytes;
@@ -249,7 +251,13 @@ mod tests {
     }
 
     fn request(operation: Operation) -> LaneInput {
-        LaneInput::Request { group: GroupId(1), operation, deadline: Instant(1), reply_to: ReplyTo::Local(0) }
+        LaneInput::Request {
+            group: GroupId(1),
+            client: Client::STORE,
+            operation,
+            deadline: Instant(1),
+            reply_to: ReplyTo::Local(0),
+        }
     }
 
     fn put(bytes: usize) -> LaneInput {
@@ -293,17 +301,11 @@ mod tests {
     }
 
     #[test]
-    fn a_round_takes_many_requests_and_few_scans() {
+    fn an_urgent_request_has_a_place_when_others_have_none() {
         let inbox = inbox();
-        for _ in 0..5 {
-            let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, txns: None };
-            inbox.put(request(Operation::Scan { scan, consistency: Consistency::Stale })).unwrap();
-        }
-        assert_eq!((inbox.requests().count(), inbox.requests().count(), inbox.requests().count()), (2, 2, 1));
-        for _ in 0..2000 {
-            inbox.put(put(10)).unwrap();
-        }
-        assert_eq!((inbox.requests().count(), inbox.requests().count()), (1024, 976));
+        while inbox.put(put(10)).is_ok() {}
+        inbox.put(request(Operation::ReadPlan)).unwrap();
+        assert_eq!(inbox.requests().count(), MAX_REQUESTS - URGENT_PLACES + 1);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use annulus_core::lane::{Inspection, Lane};
 use annulus_core::map::{MAX_PARTITIONS, Map};
 use annulus_core::recovery::Phase;
 use annulus_core::replica::{self, Settings};
-use annulus_storage::{IdentityFile, LaneSpace, OpenedLane};
+use annulus_storage::{IdentityFile, LaneSpace, OpenedLane, ReadPool};
 use crossbeam_channel::{Sender, bounded};
 use tokio::sync::mpsc;
 
@@ -30,7 +30,7 @@ use super::shared::Shared;
 use super::shared_lane::SharedLane;
 use super::timer::Timer;
 use super::wal::WalThread;
-use super::{probe, space};
+use super::{probe, readers, space};
 use crate::budgets::LaneBudgets;
 
 /// The settings, storage and channels that a lane starts with.
@@ -81,6 +81,13 @@ fn start_inspections(lane: u32, shared: &Arc<Shared>, inbox: &Arc<Inbox>, bytes_
     queue
 }
 
+fn start_readers(lane: u32, pool: &Arc<ReadPool>, inbox: &Arc<Inbox>, max_bytes: usize) {
+    let inbox = Arc::downgrade(inbox);
+    pool.limit(max_bytes);
+    pool.on_done(Box::new(move || inbox.upgrade().iter().for_each(|inbox| inbox.wake())));
+    readers::start(lane, pool).expect("the system can start a few threads");
+}
+
 /// Recovers the lane and starts its threads.
 pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, replica::Error> {
     // The capacity covers all events in flight. So the WAL thread never blocks on the lane, and the lane may block on
@@ -107,6 +114,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let limits = Limits { overlay_bytes: setup.overlay_max_bytes, overlay_age: setup.overlay_max_age };
     let flow = FlowControl::new(&mut lane, space, setup.budgets.flow, limits, now);
     let inbox = Arc::new(Inbox::new(Arc::clone(flow.queued())));
+    start_readers(setup.lane, lane.state().read_pool(), &inbox, setup.budgets.flow.fetched_pages);
     let inspections = start_inspections(setup.lane, &setup.shared, &inbox, setup.check_bytes_per_second);
     let (shared, map_lane) = (setup.shared, setup.map_lane.as_ref().map(LaneHandle::inbox));
     let rounds = Rounds::new(

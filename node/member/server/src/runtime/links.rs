@@ -123,27 +123,35 @@ impl Links {
 
     /// Queues a frame for a member. Drops it and returns `false` if the link is down or its queue is full.
     pub fn send(&self, member: MemberId, frame: Bytes) -> bool {
-        self.send_on(self.relay(member).map_or(Path::Direct, |relay| Path::Through(relay.through)), member, frame)
+        self.send_on(self.path_to(member), member, frame)
     }
 
     /// Like [`Self::send`], with a given path.
     pub fn send_on(&self, path: Path, member: MemberId, frame: Bytes) -> bool {
+        self.enqueue(path, member, frame, 0)
+    }
+
+    /// Like [`Self::send`], for a request. Requests leave room for urgent ones, and both leave room for heartbeats.
+    pub fn forward(&self, member: MemberId, frame: Bytes, is_urgent: bool) -> bool {
+        self.enqueue(self.path_to(member), member, frame, QUEUE_FRAMES / if is_urgent { 4 } else { 2 })
+    }
+
+    fn path_to(&self, member: MemberId) -> Path {
+        self.relay(member).map_or(Path::Direct, |relay| Path::Through(relay.through))
+    }
+
+    fn enqueue(&self, path: Path, member: MemberId, frame: Bytes, reserved_frames: usize) -> bool {
         if let Path::Through(relay) = path {
             let outer = frame::of_item(&Item::Relay { to: member, frame });
-            return outer.len() <= MAX_PAYLOAD_BYTES && self.send_on(Path::Direct, relay, outer);
+            return outer.len() <= MAX_PAYLOAD_BYTES && self.enqueue(Path::Direct, relay, outer, reserved_frames);
         }
         let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
-        let queue = queues.get(&member).filter(|queue| queue.is_connected());
+        let queue =
+            queues.get(&member).filter(|queue| queue.is_connected() && queue.frames.capacity() > reserved_frames);
         queue.is_some_and(|queue| {
             has_room(&queues, &queue.state, frame.len(), self.budget_bytes)
                 && queue.frames.try_send(QueuedFrame::new(frame, &queue.state)).is_ok()
         })
-    }
-
-    /// Like [`Self::send`], for a request. Requests get half of a queue, so that heartbeats have room too.
-    pub fn forward(&self, member: MemberId, frame: Bytes) -> bool {
-        let link = self.to(self.relay(member).map_or(member, |relay| relay.through));
-        link.is_some_and(|link| link.frames.capacity() > QUEUE_FRAMES / 2) && self.send(member, frame)
     }
 
     /// Whether a link has room for a forwarded request. These get half of the budget, so that entries have room too.
@@ -273,7 +281,8 @@ mod tests {
         let (links, member) = (Links::new(8 * MIB), MemberId::new(1).unwrap());
         let (_frames, state) = links.add(member).unwrap();
         state.set_connected(true);
-        while links.forward(member, Bytes::from_static(b"get")) {}
+        while links.forward(member, Bytes::from_static(b"get"), false) {}
+        assert!(links.forward(member, Bytes::from_static(b"get"), true));
         assert!(links.send(member, Bytes::from_static(b"heartbeat")));
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use annulus_core::frame::Ticket;
 use annulus_core::id::{GroupId, MemberId};
-use annulus_core::lane::{Durable, GroupWrite, Inspected, Operation, Writes};
+use annulus_core::lane::{Client, Durable, GroupWrite, Inspected, Operation, Writes};
 use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
 use annulus_core::partition::txn::Pointer;
@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub enum LaneInput {
     /// A client's request.
-    Request { group: GroupId, operation: Operation, deadline: Instant, reply_to: ReplyTo },
+    Request { group: GroupId, client: Client, operation: Operation, deadline: Instant, reply_to: ReplyTo },
     /// The messages for this lane from one frame of another member.
     Peer { from: MemberId, messages: Vec<PeerMessage> },
     /// The client of a waiting request has disconnected.
@@ -56,7 +56,7 @@ pub enum RecoveryStep {
 }
 
 /// The destination of a reply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReplyTo {
     /// A local waiter. Its number includes the I/O thread.
     Local(u64),

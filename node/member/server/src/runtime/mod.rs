@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A small round runs on an I/O thread or the WAL thread, and a large one on the lane's own thread. See `driver`, which
-//! has the invariants of threads.
+//! has the invariants of threads. `readers` fetch the pages that a round has missed.
 //!
 //! # Invariants
 //!
@@ -34,6 +34,7 @@ mod messages;
 mod outbox;
 mod pending;
 mod probe;
+mod readers;
 mod replies;
 mod rounds;
 mod running_round;

@@ -30,6 +30,8 @@ pub(super) struct Outbox {
     map_lane: Option<Arc<Inbox>>,
     /// Outgoing frames of the current round.
     frames: BTreeMap<MemberId, FrameWriter>,
+    /// Its replies, by I/O thread.
+    batches: BTreeMap<usize, ReplyBatch>,
 }
 
 impl Outbox {
@@ -41,14 +43,14 @@ impl Outbox {
         abandoned: mpsc::Sender<Vec<Found>>,
         map_lane: Option<Arc<Inbox>>,
     ) -> Self {
-        Self { shared, links, replies, maps, abandoned, map_lane, frames: BTreeMap::new() }
+        Self { shared, links, replies, maps, abandoned, map_lane, frames: BTreeMap::new(), batches: BTreeMap::new() }
     }
 
     /// Rejects a request that has not reached the lane.
     pub(super) fn refuse(&mut self, reply_to: ReplyTo, refusal: Refusal) {
         let reply = Reply::Refused(refusal);
         match reply_to {
-            ReplyTo::Local(number) => self.replies[thread_of(number)].send(vec![(number, reply)]),
+            ReplyTo::Local(number) => self.batches.entry(thread_of(number)).or_default().push((number, reply)),
             ReplyTo::Peer(member, ticket) => self.push(member, &Item::Forwarded { ticket, reply }),
         }
     }
@@ -93,17 +95,16 @@ impl Outbox {
         for change in output.leaders {
             self.shared.note_leader(change);
         }
-        let mut batches: BTreeMap<usize, ReplyBatch> = BTreeMap::new();
         for (request, reply) in output.replies {
             match destination(request) {
-                ReplyTo::Local(number) => batches.entry(thread_of(number)).or_default().push((number, reply)),
+                ReplyTo::Local(number) => self.batches.entry(thread_of(number)).or_default().push((number, reply)),
                 ReplyTo::Peer(member, ticket) => {
                     let reply = reply.for_level(|| self.shared.map().map_or(0, |map| map.level));
                     self.push(member, &Item::Forwarded { ticket, reply });
                 }
             }
         }
-        for (thread, batch) in batches {
+        while let Some((thread, batch)) = self.batches.pop_first() {
             self.replies[thread].send(batch);
         }
         self.send_frames();

@@ -31,13 +31,13 @@ impl PendingRequests {
 
     /// Gives a request its id. `written` is the last round with writes.
     pub(super) fn start(&mut self, now: Instant, request: Incoming<ReplyTo>, written: u64) -> Request {
-        let Incoming { group, operation, deadline, reply_to } = request;
+        let Incoming { group, client, operation, deadline, reply_to } = request;
         let id = RequestId(self.destinations.insert(reply_to) as u64);
         self.stopwatch.start(now, id, operation.is_write(), written);
         if operation.waits_for_lock() {
             self.cancellable.insert(reply_to, id);
         }
-        Request { id, group, deadline, operation }
+        Request { id, group, client, deadline, operation }
     }
 
     /// Returns the id of a lock wait, unless it already has its reply.

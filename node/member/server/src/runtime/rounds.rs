@@ -17,7 +17,7 @@ use annulus_core::health::Rank;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Input, Lane, Operation, Output, Reply};
 use annulus_core::map::level::INSIGHT_LEVEL;
-use annulus_core::replica::Replica;
+use annulus_core::replica::{Error, Replica};
 use annulus_core::time::Instant;
 use annulus_storage::{Frozen, LaneSpace, LaneState};
 
@@ -30,9 +30,6 @@ use super::pending::PendingRequests;
 use super::shared_lane::SharedLane;
 use super::timer::Timer;
 
-/// A round takes no further request after it has spent this time on requests. Messages and ticks then get their turn.
-const REQUEST_SLICE: Duration = Duration::from_millis(10);
-
 /// A lane and all state that its rounds use. The driver keeps it behind a mutex.
 pub(super) struct Rounds {
     lane: Lane<LaneState>,
@@ -44,6 +41,14 @@ pub(super) struct Rounds {
     timer: Timer,
     /// A checkpointed overlay.
     spent: Option<Frozen>,
+}
+
+/// The parts of [`Rounds`] that execute the decisions of the flow control.
+struct Executor<'a> {
+    pending: &'a mut PendingRequests,
+    disk: &'a DiskQueues,
+    outbox: &'a mut Outbox,
+    shared: &'a SharedLane,
 }
 
 /// The thread that runs a round.
@@ -87,9 +92,11 @@ impl Rounds {
         for rejection in self.flow.take_expired(now) {
             self.execute(now, rejection)?;
         }
-        if let Some((requests, mut messages)) = inputs {
-            messages.try_for_each(|message| self.input(now, message))?;
-            self.serve_for_one_slice(now, requests)?;
+        if let Some((requests, messages)) = inputs {
+            messages.chain(requests).try_for_each(|input| self.input(now, input))?;
+            let Self { lane, flow, pending, disk, outbox, shared, timer, .. } = self;
+            let mut executor = Executor { pending, disk, outbox, shared };
+            flow.serve(now, &|| timer.now(), lane, |lane, admission| executor.execute(now, lane, admission))?;
         }
         if self.timer.is_tick_due(now) {
             self.tick(now)?;
@@ -135,6 +142,7 @@ impl Rounds {
         self.is_chunk_due(self.timer.now())
             || self.flow.is_checkpoint_due()
             || self.spent.is_some()
+            || self.flow.has_requests()
             || self.lane.can_continue()
     }
 
@@ -157,21 +165,6 @@ impl Rounds {
 
     fn is_chunk_due(&self, now: Instant) -> bool {
         self.lane.sends_snapshots_in(now).is_some_and(|wait| wait.is_zero())
-    }
-
-    fn serve_for_one_slice(
-        &mut self,
-        now: Instant,
-        requests: impl Iterator<Item = LaneInput>,
-    ) -> Result<(), LaneFailure> {
-        let end = self.timer.now() + REQUEST_SLICE;
-        for request in requests {
-            self.input(now, request)?;
-            if self.timer.now() >= end {
-                break;
-            }
-        }
-        Ok(())
     }
 
     fn event(&mut self, now: Instant, event: LaneEvent) -> Result<(), LaneFailure> {
@@ -198,9 +191,9 @@ impl Rounds {
     fn input(&mut self, now: Instant, input: LaneInput) -> Result<(), LaneFailure> {
         let mine = |group| self.shared.has_group(group);
         match input {
-            LaneInput::Request { group, operation, deadline, reply_to } => {
-                let request = Incoming { group, operation, deadline, reply_to };
-                if let Some(admission) = self.flow.admit_request(now, &self.lane, request) {
+            LaneInput::Request { group, client, operation, deadline, reply_to } => {
+                let request = Incoming { group, client, operation, deadline, reply_to };
+                if let Some(admission) = self.flow.enqueue(now, request) {
                     self.execute(now, admission)?;
                 }
             }
@@ -212,6 +205,7 @@ impl Rounds {
                 }
             }
             LaneInput::Cancel { group, reply_to } => {
+                self.flow.cancel(reply_to);
                 if let Some(request) = self.pending.lock_wait(reply_to) {
                     self.lane.step(now, Input::Cancel { group, request })?;
                 }
@@ -236,20 +230,12 @@ impl Rounds {
             LaneInput::Inspected(inspected) => self.lane.inspected(now, inspected)?,
             LaneInput::Close(done) => self.disk.close(done),
         }
-        self.flow.count_replies(&mut self.lane);
         Ok(())
     }
 
     fn execute(&mut self, now: Instant, admission: Admission<ReplyTo>) -> Result<(), LaneFailure> {
-        match admission {
-            Admission::Request(request) => {
-                let request = self.pending.start(now, request, self.disk.written());
-                self.lane.step(now, Input::Request(request))?;
-            }
-            Admission::Message { from, message } => self.lane.step(now, Input::Peer { from, message })?,
-            Admission::Rejected(reply_to, refusal) => self.outbox.refuse(reply_to, refusal),
-        }
-        Ok(())
+        let Self { lane, pending, disk, outbox, shared, .. } = self;
+        Ok(Executor { pending, disk, outbox, shared }.execute(now, lane, admission)?)
     }
 
     fn tick(&mut self, now: Instant) -> Result<(), LaneFailure> {
@@ -299,5 +285,26 @@ impl Rounds {
     #[cfg(test)]
     pub(super) fn set_timer(&mut self, timer: Timer) {
         self.timer = timer;
+    }
+}
+
+impl Executor<'_> {
+    fn execute(
+        &mut self,
+        now: Instant,
+        lane: &mut Lane<LaneState>,
+        admission: Admission<ReplyTo>,
+    ) -> Result<(), Error> {
+        match admission {
+            Admission::Request(request) => {
+                lane.step(now, Input::Request(self.pending.start(now, request, self.disk.written())))
+            }
+            Admission::Message { from, message } => lane.step(now, Input::Peer { from, message }),
+            Admission::Rejected(reply_to, refusal) => {
+                self.shared.gauges().dropped_requests.fetch_add(1, Ordering::Relaxed);
+                self.outbox.refuse(reply_to, refusal);
+                Ok(())
+            }
+        }
     }
 }

@@ -88,6 +88,10 @@ pub struct LaneGauges {
     pub syncs: AtomicU64,
     /// Checkpoints that have become durable.
     pub checkpoints: AtomicU64,
+    /// Reads of the disk for which a round has waited.
+    pub blocking_reads: AtomicU64,
+    /// Requests that were rejected or dropped before their turn.
+    pub dropped_requests: AtomicU64,
     /// Size of the records that checks have read.
     pub checked_bytes: AtomicU64,
     /// `None` before the first tick.

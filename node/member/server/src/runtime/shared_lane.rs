@@ -94,8 +94,7 @@ impl SharedLane {
                 let (held, waiting) = replica.locks();
                 locks += held;
                 lock_waiters += waiting;
-                // Gauges ignore an unreadable record. The code that needs the record reports the error.
-                let (open, oldest_ms) = replica.open_txns(now, lane.state()).unwrap_or_default();
+                let (open, oldest_ms) = replica.open_txns(now);
                 open_txns += open as u64;
                 oldest_txn_ms = oldest_ms.max(oldest_txn_ms);
             }
@@ -124,6 +123,7 @@ impl SharedLane {
         gauges.log_bytes.store(log_bytes, Ordering::Relaxed);
         gauges.stored_log_bytes.store(lane.replicas().map(Replica::stored_log_bytes).sum(), Ordering::Relaxed);
         gauges.snapshots_overtaken.store(lane.snapshots_overtaken(), Ordering::Relaxed);
+        gauges.blocking_reads.store(lane.state().read_pool().blocking_reads(), Ordering::Relaxed);
         gauges.overlay_bytes.store(lane.state().overlay_bytes(), Ordering::Relaxed);
     }
 }

@@ -21,7 +21,7 @@ pub async fn recover_abandoned<R: Router + 'static>(
         for (group, pointer) in batch {
             let Some(partition) = recoveries.borrow_mut().begin(group, &pointer.id) else { continue };
             let (transactions, recoveries) = (transactions.clone(), Rc::clone(&recoveries));
-            client_tasks::spawn(async move {
+            client_tasks::spawn_shared(async move {
                 let id = pointer.id.clone();
                 let timeout = Recoveries::timeout(transactions.write_time());
                 transactions.recover(pointer, partition, timeout, Finish::InBackground).await;

@@ -18,7 +18,7 @@ use crate::state::State;
 const RECORD_BYTES: usize = 16;
 
 /// The tallies of a partition, and the progress of its checks.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Checks {
     progress: Progress,
     /// `None` before the first count.

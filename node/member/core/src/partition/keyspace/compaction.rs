@@ -149,18 +149,31 @@ impl Editor<'_> {
             Ok(true)
         })?;
         self.keyspace.swept = next;
+        let mut changes = changes.iter();
+        let removed = changes.try_for_each(|(key, head, previous)| self.remove_replaced(key, head, previous));
+        // Changes are left only after an error.
         for (key, head, previous) in changes {
-            if has_shortcut(&head) {
-                self.context.delete(shortcut_key(id, &key, head.position));
+            self.context.table().read_ahead(&change_key(id, previous.position));
+            if !head.exists() {
+                self.context.table().read_ahead(&head_key(id, key));
             }
-            if (1..floor).contains(&previous.position.revision) {
-                self.remove_change(&key, &previous)?;
-            }
-            if !head.exists() && head.position.revision < floor {
-                self.remove_change(&key, &head)?;
-                if self.records().current(&key)?.head == head {
-                    self.context.delete(head_key(id, &key));
-                }
+        }
+        removed
+    }
+
+    /// Removes the records that a change up to the floor has made useless.
+    fn remove_replaced(&mut self, key: &[u8], head: &Head, previous: &Head) -> Result<(), Error> {
+        let Keyspace { id, floor, .. } = *self.keyspace;
+        if has_shortcut(head) {
+            self.context.delete(shortcut_key(id, key, head.position));
+        }
+        if (1..floor).contains(&previous.position.revision) {
+            self.remove_change(key, previous)?;
+        }
+        if !head.exists() && head.position.revision < floor {
+            self.remove_change(key, head)?;
+            if self.records().current(key)?.head == *head {
+                self.context.delete(head_key(id, key));
             }
         }
         Ok(())

@@ -16,14 +16,14 @@ use crate::partition::keyspace::summary::{Capture, Keyspace, Loading, Stage};
 use crate::partition::table::{Error, Table};
 
 /// All keyspaces that have records.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Directory {
     slots: BTreeMap<u64, Slot>,
     /// The ids of the active keyspaces.
     ids: BTreeMap<Name, u64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Slot {
     keyspace: Keyspace,
     /// The record that the state has.
@@ -39,6 +39,16 @@ impl Directory {
             ControlFlow::Continue(())
         })?;
         result.map(|()| directory).map_err(|source| table.damaged(source))
+    }
+
+    /// Returns a copy with the keyspaces that the rehearsal of a command needs.
+    pub(crate) fn copy_for(&self, name: &Name, command: &Command) -> Self {
+        if matches!(command, Command::Create(_) | Command::Load(_)) {
+            return self.clone();
+        }
+        let mut copy = Self::default();
+        self.get(name).into_iter().for_each(|keyspace| copy.insert(keyspace.clone(), None));
+        copy
     }
 
     /// Adds a stored keyspace.

@@ -7,6 +7,7 @@ use crate::codec::Fixed;
 use crate::partition::context::Context;
 use crate::partition::keyspace::model::{Head, LeaseId, Position};
 use crate::partition::keyspace::read::{Budget, Records};
+use crate::partition::keyspace::read_ahead;
 use crate::partition::keyspace::record::{
     Change, Current, attached_key, change_key, has_shortcut, head_key, shortcut_key, size_of_change, tally_of,
 };
@@ -58,8 +59,10 @@ impl<'a> Editor<'a> {
             if saved_bytes >= SAVED_BYTES {
                 return Ok(Some(key.clone()));
             }
-            let current = self.records().current(key)?;
-            saved_bytes += self.change(key, current, Head { position: *next, ..Head::default() }, &[])?;
+            let head = Head { position: *next, ..Head::default() };
+            let changed = self.records().current(key).and_then(|current| self.change(key, current, head, &[]));
+            let read_ahead = |key: &Bytes| read_ahead::of_key(self.context.table(), self.keyspace, key, false);
+            saved_bytes += changed.inspect_err(|_| keys.iter().for_each(read_ahead))?;
             next.number += 1;
         }
         Ok(None)

@@ -188,12 +188,13 @@ impl Records<'_> {
         let Some(record) = record else { return Ok(Row::Key { key: key.clone(), state: None }) };
         let mut rest = &record[..];
         let head: Head = take(&mut rest).map_err(damaged)?;
+        let read_ahead = |_: &Error| self.read_values_ahead(key, BATCH_RECORDS);
         let state = KeyState {
             create_revision: head.create_revision,
             mod_revision: head.position.revision,
             version: head.version,
             lease: head.lease,
-            value: if is_saved { record.slice_ref(rest) } else { self.value(&head)? },
+            value: if is_saved { record.slice_ref(rest) } else { self.value(&head).inspect_err(read_ahead)? },
         };
         Ok(Row::Key { key: key.clone(), state: head.exists().then_some(state) })
     }

@@ -40,6 +40,7 @@ mod loaded;
 mod model;
 mod plan;
 mod read;
+pub(super) mod read_ahead;
 mod record;
 mod request;
 mod response;

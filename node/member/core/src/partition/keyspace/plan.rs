@@ -164,7 +164,8 @@ fn is_true(records: Records<'_>, end: Position, comparison: &Comparison, budget:
     })?;
     if let Target::Value(value) = target {
         for head in &unread {
-            all_fit = all_fit && fits(records.value(head)?.cmp(value));
+            let read_ahead = |_: &Error| records.read_changes_ahead(unread.iter().map(|head| head.position));
+            all_fit = all_fit && fits(records.value(head).inspect_err(read_ahead)?.cmp(value));
         }
     }
     if all_fit && rest.is_some() {

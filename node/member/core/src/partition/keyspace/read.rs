@@ -21,6 +21,8 @@ pub(super) const LATEST: Position = Position::start_of(u64::MAX);
 pub(super) const LOOKUP_WORK: usize = 8;
 /// Number of read bytes that count as one unit of work.
 pub(super) const BYTES_PER_WORK: usize = 512;
+/// Work after a missing page of the history, for about 64 keys.
+const HISTORY_AHEAD_WORK: usize = 1024;
 
 /// The work that a request or an entry may still do. One unit is a small record of a scan. Entries depend on these
 /// numbers, so a change needs a new format level.
@@ -127,6 +129,30 @@ impl Records<'_> {
         Ok(self.change(head.position)?.ok_or_else(|| self.missing())?.1)
     }
 
+    /// Reads the changes at these positions [ahead](Table::read_ahead).
+    pub(super) fn read_changes_ahead(&self, positions: impl Iterator<Item = Position>) {
+        positions.for_each(|position| self.table.read_ahead(&change_key(self.id, position)));
+    }
+
+    /// Reads the values of the next `count` keys ahead.
+    pub(super) fn read_values_ahead(&self, from: &[u8], mut count: usize) {
+        let _ = self.scan(&head_key(self.id, from), &self.end_of(HEAD), |_, mut record| {
+            self.table.read_ahead(&change_key(self.id, take::<Head>(&mut record)?.position));
+            count = count.saturating_sub(1);
+            Ok(count > 0)
+        });
+    }
+
+    /// Reads ahead for the next keys that have changed since a position. Each would otherwise need its own attempt.
+    fn read_history_ahead(&self, from: &[u8], to: &[u8], before: Position) {
+        let mut budget = Budget(HISTORY_AHEAD_WORK);
+        let _ = self.scan(&head_key(self.id, from), to, |key, mut record| {
+            let _ = self.head_before(key, take(&mut record)?, before, &mut budget);
+            budget.spend(1);
+            Ok(!budget.is_spent())
+        });
+    }
+
     /// Returns the head that a key had before a position. `head` is a later one.
     fn head_before(&self, key: &[u8], mut head: Head, before: Position, budget: &mut Budget) -> Result<Head, Error> {
         if head.position >= before {
@@ -182,7 +208,10 @@ impl Records<'_> {
             if budget.is_spent() || head.position < before {
                 return Ok(Some(key));
             }
-            if !accepts(&key, self.head_before(&key, head, before, budget)?, budget) {
+            let earlier = self
+                .head_before(&key, head, before, budget)
+                .inspect_err(|_| self.read_history_ahead(&key, &to, before))?;
+            if !accepts(&key, earlier, budget) {
                 return Ok(Some(key));
             }
             from = content_key(self.id, HEAD, &[&key, &[0]]);
@@ -215,8 +244,11 @@ impl Records<'_> {
             page.matched += u64::from(matches);
             Some(if is_item && scan.with_values { LOOKUP_WORK } else { 0 })
         })?;
-        for item in page.items.iter_mut().filter(|_| scan.with_values) {
-            item.value = self.value(&item.head)?;
+        let mut items = page.items.iter_mut().filter(|item| scan.with_values && item.head.value_bytes > 0);
+        while let Some(item) = items.next() {
+            item.value = self
+                .value(&item.head)
+                .inspect_err(|_| self.read_changes_ahead(items.by_ref().map(|item| item.head.position)))?;
         }
         Ok(page)
     }
@@ -251,12 +283,15 @@ impl Records<'_> {
             }
             Ok(true)
         })?;
-        for event in &mut events {
+        let mut rest = events.iter_mut();
+        while let Some(event) = rest.next() {
             let Some(Item { key, head, .. }) = event.previous.take() else { continue };
             let head =
                 self.head_before(&key, head, Position::start_of(event.item.head.position.revision), &mut budget)?;
             if head.exists() {
-                event.previous = Some(Item { key, head, value: self.value(&head)? });
+                let later = rest.by_ref().filter_map(|event| Some(event.previous.as_ref()?.head.position));
+                let value = self.value(&head).inspect_err(|_| self.read_changes_ahead(later))?;
+                event.previous = Some(Item { key, head, value });
             }
         }
         Ok((events, next))

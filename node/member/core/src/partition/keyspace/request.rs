@@ -219,6 +219,11 @@ impl Command {
         matches!(self, Self::Txn(txn) if txn.any(|action| matches!(action, Action::Put { value: None, .. })))
     }
 
+    /// Whether the command compares or deletes a range. Its entry is small, but can take milliseconds.
+    pub fn reads_ranges(&self) -> bool {
+        matches!(self, Self::Txn(txn) if txn.reads_ranges())
+    }
+
     /// Whether the command can be sent again after an unknown outcome.
     pub fn is_repeatable(&self) -> bool {
         matches!(self, Self::KeepAlive(_) | Self::Load(_))
@@ -271,6 +276,15 @@ impl Txn {
             Action::Txn(txn) => txn.bytes(),
         });
         compared.chain(actions).sum()
+    }
+
+    fn reads_ranges(&self) -> bool {
+        self.comparisons.iter().any(|comparison| comparison.range.end != End::Single)
+            || self.then.iter().chain(&self.otherwise).any(|action| match action {
+                Action::Delete { range, .. } => range.end != End::Single,
+                Action::Txn(nested) => nested.reads_ranges(),
+                Action::Range { .. } | Action::Put { .. } => false,
+            })
     }
 
     fn any(&self, matches: fn(&Action) -> bool) -> bool {

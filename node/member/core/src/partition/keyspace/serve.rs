@@ -140,7 +140,9 @@ fn read_pages(
 fn read_values(records: Records<'_>, positions: &[Position]) -> Result<Vec<Bytes>, Stop> {
     let (mut values, mut room) = (Vec::new(), Budget(PAGE_BYTES));
     for position in positions.iter().take(Budget::of_read().0 / LOOKUP_WORK) {
-        let (_, value) = records.change(*position)?.ok_or(Failure::Compacted)?;
+        let later = positions[values.len()..].iter().copied();
+        let (_, value) =
+            records.change(*position).inspect_err(|_| records.read_changes_ahead(later))?.ok_or(Failure::Compacted)?;
         room.spend(value.len());
         values.push(value);
         if room.is_spent() {

@@ -28,7 +28,7 @@ const LOCKS_PER_SEARCH: usize = 64;
 const MAX_PAGE_LOCKS: usize = 100;
 
 /// The totals of a partition's locks. The locks themselves are only in their records.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Locks {
     held: u64,
     /// Number of clients that wait for a lock.

@@ -32,7 +32,17 @@ impl Partition {
 
     /// Like [`Self::apply`], but the commands of clients leave some records to [`Self::write_back`].
     pub fn apply_lazily(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
-        let entry = Entry::decode(entry).map_err(|source| self.table(state).damaged(source))?;
+        let entry = self.decode(entry)?;
+        self.apply_decoded(state, index, entry)
+    }
+
+    /// Decodes an entry of this partition.
+    pub(crate) fn decode(&self, entry: Bytes) -> Result<Entry, Error> {
+        Entry::decode(entry).map_err(|source| Error::Damaged { table: self.table, source })
+    }
+
+    /// See [`Self::apply_lazily`].
+    pub(crate) fn apply_decoded(&mut self, state: &mut dyn State, index: u64, entry: Entry) -> Result<Applied, Error> {
         // Other commands are rare, and those of a check read all records.
         let command = entry.command.without_steps();
         let is_lazy = matches!(
@@ -80,7 +90,7 @@ impl Partition {
     }
 
     /// Runs `change` in the context of the entry at `index`, and keeps the tallies up to date.
-    fn edit<T>(
+    pub(super) fn edit<T>(
         &mut self,
         state: &mut dyn State,
         index: u64,
@@ -102,7 +112,7 @@ impl Partition {
         Ok(result)
     }
 
-    fn run(&mut self, context: &mut Context<'_>, command: Command) -> Result<Applied, Error> {
+    pub(super) fn run(&mut self, context: &mut Context<'_>, command: Command) -> Result<Applied, Error> {
         Ok(match command {
             command if self.restore.progress().is_unfinished() && command.waits_for_restore() => Applied::Restoring,
             Command::Write(write) => Applied::Write(self.apply_write(context, &write)?),

@@ -2,6 +2,7 @@
 
 mod apply;
 mod read;
+mod rehearse;
 
 use bytes::Bytes;
 

@@ -119,6 +119,11 @@ impl Partition {
         self.txns.holds().len()
     }
 
+    /// Returns the age of the oldest open transaction, or 0.
+    pub fn oldest_txn_age_ms(&self, clock_ms: u64) -> u64 {
+        self.txns.open().oldest_ms().map_or(0, |since_ms| clock_ms.saturating_sub(since_ms))
+    }
+
     /// Returns the transaction that blocks reads of `key`.
     pub fn hides(&self, key: &Key) -> Option<Pointer> {
         self.txns.holds().hides(key)

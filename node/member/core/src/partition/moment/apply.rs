@@ -23,7 +23,7 @@ use crate::partition::txn::Action;
 const MAX_REMOVED: usize = 1024;
 
 /// The moments of a partition.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Moments {
     /// All moments that have records, in the order of their ids.
     moments: Vec<Moment>,
@@ -192,6 +192,11 @@ impl Moments {
             self.add_content(context, moment, key, record.clone());
         }
         Ok(())
+    }
+
+    /// Reads the saved records of a key ahead, for [`Self::save`].
+    pub(crate) fn read_ahead(&self, table: Table<'_>, key: &[u8]) {
+        self.moments.iter().for_each(|moment| table.read_ahead(&content_key(moment.id, SAVED, key)));
     }
 
     /// Stores a saved record or a result. Ends the moment instead if that would exceed its limit.

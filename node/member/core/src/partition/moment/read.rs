@@ -84,11 +84,14 @@ impl<'a> MomentView<'a> {
     pub(super) fn changed_records(&self, since: MomentId, from: &[u8]) -> Result<Response, Error> {
         let batch = read_batch(self.table, &content_key(since, SAVED, &[]), from, MAX_EXAMINED)?;
         let (mut records, mut bytes) = (Vec::new(), 0);
-        for (key, before) in batch.records {
+        let mut saved = batch.records.into_iter();
+        while let Some((key, before)) = saved.next() {
             if bytes >= LIST_BYTES {
                 return Ok(Response::Records { records, next: Some(key) });
             }
-            let record = self.record(&key)?;
+            let record = self
+                .record(&key)
+                .inspect_err(|_| saved.by_ref().for_each(|(key, _)| self.table.read_ahead(&value_key(&key))))?;
             if record != before {
                 let record = self.backup_record(key, record)?;
                 bytes += record.bytes();

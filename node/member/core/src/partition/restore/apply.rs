@@ -15,7 +15,7 @@ use crate::partition::table::{Error, Table};
 use crate::partition::values;
 
 /// The latest restore of a partition, which also determines the versions of its entries.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Restore {
     progress: Progress,
 }

@@ -53,6 +53,14 @@ impl FinishedAttempts {
         Ok(Self { count, deadlines, eviction_cursor: Bytes::new(), outcomes: Outcomes::load(table)? })
     }
 
+    /// Returns a copy for a rehearsal. The indexes are too large for that, so this function does the reads that depend on them.
+    pub(super) fn copy(&self, table: Table<'_>, names: &[&Name], clock_ms: u64) -> Result<Self, Error> {
+        names.iter().filter(|name| name.is_made_up()).try_for_each(|name| self.attempts_at(table, name).map(drop))?;
+        self.outcomes.rehearse(table, names.len(), clock_ms)?;
+        let (deadlines, outcomes) = Default::default();
+        Ok(Self { count: self.count, deadlines, eviction_cursor: self.eviction_cursor.clone(), outcomes })
+    }
+
     pub(super) fn count(&self) -> u64 {
         self.count
     }

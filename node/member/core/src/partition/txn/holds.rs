@@ -67,7 +67,7 @@ impl Open {
 }
 
 /// The open attempts of a partition, and what they hold.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holds {
     open: BTreeMap<Id, Open>,
     held: BTreeMap<Resource, Vec<(Id, bool)>>,
@@ -181,7 +181,7 @@ impl Holds {
     }
 
     /// Keys that an open transaction writes.
-    pub(super) fn written_by(&self, id: &Id) -> impl Iterator<Item = PreparedKey> {
+    pub(crate) fn written_by(&self, id: &Id) -> impl Iterator<Item = PreparedKey> {
         let resources = self.get(id).into_iter().flat_map(|open| &open.resources);
         resources.filter_map(|(resource, exclusively)| match resource {
             Resource::Key(key) if *exclusively => Some(PreparedKey { key: key.clone(), is_local: false }),

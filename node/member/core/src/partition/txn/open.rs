@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use annulus_types::key::Key;
+use annulus_types::txn::Name;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
@@ -17,7 +18,7 @@ use crate::partition::txn::holds::{Holds, Open};
 use crate::partition::txn::record::{OpenRecord, State as Stage};
 
 /// The open attempts of a partition.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct OpenAttempts {
     holds: Holds,
     /// A recovery may have probed the attempts that were prepared up to this version. It is not replicated.
@@ -29,6 +30,22 @@ impl OpenAttempts {
         let open = Self { holds: load_holds(table)?, probed_until: 0 };
         let last_prepared = open.attempts(table)?.iter().filter_map(|attempt| attempt.prepared).max();
         Ok(Self { probed_until: last_prepared.unwrap_or(0), ..open })
+    }
+
+    /// Returns a copy with only the attempts at these transactions.
+    pub(super) fn copy_of(&self, names: &[&Name]) -> Self {
+        let mut holds = Holds::default();
+        for (id, open) in names.iter().flat_map(|name| self.holds.attempts_at(name)) {
+            if holds.get(id).is_none() {
+                holds.insert(id.clone(), open.clone());
+            }
+        }
+        Self { holds, ..*self }
+    }
+
+    /// Returns the time at which the oldest attempt was prepared or decided.
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
+        self.holds.iter().map(|(_, open)| open.since_ms).min()
     }
 
     pub(super) fn holds(&self) -> &Holds {

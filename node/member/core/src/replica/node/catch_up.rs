@@ -13,6 +13,7 @@ use annulus_types::id::MemberId;
 use raft::{Progress, ProgressState};
 
 use crate::bugs::{Bug, planted};
+use crate::fetch::Background;
 use crate::map::level::LARGE_STORE_LEVEL;
 use crate::replica::disk_state::DiskState;
 use crate::replica::node::Node;
@@ -128,15 +129,17 @@ impl Node {
     pub fn send_stored_entries(
         &mut self,
         state: &mut dyn State,
+        pages: &mut Background,
         in_flight: &mut BTreeMap<MemberId, u64>,
         max_bytes: u64,
     ) -> bool {
         let mut has_tried = false;
         while let Some((to, index)) = self.next_stored_entry(|to| in_flight.get(&to).is_none_or(|sum| *sum < max_bytes))
         {
-            has_tried = true;
             let stored = &mut self.raw.mut_store().stored;
-            if !stored.load(state, self.group, index) {
+            let Some(is_loaded) = stored.load(state, pages, self.group, index) else { break };
+            has_tried = true;
+            if !is_loaded {
                 stored.delete_all(state, self.group);
                 break;
             }

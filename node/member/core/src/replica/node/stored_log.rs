@@ -14,6 +14,7 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 
 use crate::codec::{self, Reader, Writer};
+use crate::fetch::Background;
 use crate::group::LogPosition;
 use crate::state::{State, TableId};
 
@@ -98,14 +99,21 @@ impl StoredLog {
         }
     }
 
-    /// Reads the batch with this entry. Returns `false` if the batch is missing or can't be read.
-    pub(super) fn load(&mut self, state: &dyn State, group: GroupId, index: u64) -> bool {
+    /// Reads the batch with this entry. Returns `false` if the batch is missing or can't be read, and `None` while it is fetched.
+    pub(super) fn load(
+        &mut self,
+        state: &dyn State,
+        pages: &mut Background,
+        group: GroupId,
+        index: u64,
+    ) -> Option<bool> {
         let Some(batch) = self.batches.get(self.batches.partition_point(|batch| batch.last.index < index)) else {
-            return false;
+            return Some(false);
         };
-        let record = state.get(TableId::log_of(group), &key(batch.first)).ok().flatten();
+        let record =
+            pages.attempt(state, || state.get(TableId::log_of(group), &key(batch.first))).transpose()?.ok().flatten();
         self.loaded = record.and_then(|record| decode(record, batch.first).ok()).unwrap_or_default();
-        self.loaded.last().is_some_and(|entry| (entry.index, entry.term) == (batch.last.index, batch.last.term))
+        Some(self.loaded.last().is_some_and(|entry| (entry.index, entry.term) == (batch.last.index, batch.last.term)))
     }
 
     /// Deletes the batches that have no entry after `index`.

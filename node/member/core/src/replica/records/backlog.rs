@@ -8,13 +8,14 @@
 //! | the replica | applies its next entry |
 //! | --- | --- |
 //! | has just applied an entry that expanded | in a later round, when the overlay is below its limit |
+//! | has missed pages of that entry | when they have arrived: see `read_ahead` |
 //! | has keyspaces, and has used up its time slice | in a later round; new writes wait until then |
 //! | has keyspaces or moments | when the overlay is below twice its limit |
 //! | otherwise | at once |
 //!
 //! # Invariants
 //!
-//! - A backlog waits only for the rounds and checkpoints of its own lane.
+//! - A backlog waits only for the rounds, reads and checkpoints of its own lane.
 //! - A leader's messages report no commit of its backlog, so no follower applies an entry before its leader.
 //! - A follower with a backlog does not campaign. If the backlog lasts, it also declines the leadership, and watches use other replicas.
 
@@ -79,6 +80,10 @@ impl Backlog {
 
     pub(super) fn end_round(&mut self, now: Instant, has_entries: bool) {
         self.since = has_entries.then(|| self.since.unwrap_or(now));
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.since.is_some()
     }
 
     pub(super) fn has_lasted(&self, now: Instant, time: Duration) -> bool {

@@ -108,17 +108,6 @@ impl Machine {
         }
     }
 
-    /// Returns the number of open transactions and the age of the oldest, in milliseconds.
-    pub fn open_txns(&self, state: &dyn State, clock_ms: u64) -> Result<(usize, u64), Error> {
-        match self {
-            Self::Partition(partition) if partition.open_count() > 0 => {
-                let oldest = partition.open_txns(state, clock_ms, 0, 1)?;
-                Ok((partition.open_count(), oldest.first().map_or(0, |view| view.age_ms)))
-            }
-            Self::Map(_) | Self::Partition(_) => Ok((0, 0)),
-        }
-    }
-
     /// Returns whether any lock is held, or any keyspace has a lease.
     pub fn has_leases(&self) -> bool {
         match self {
@@ -145,7 +134,7 @@ impl Machine {
 }
 
 /// Separates the result of a partition's command from that of its finish steps.
-fn split(done: Done) -> (Applied, Option<txn::Applied>) {
+pub(super) fn split(done: Done) -> (Applied, Option<txn::Applied>) {
     let applied = match done {
         Done::WithSteps(both) => return (split(both.0).0, Some(both.1)),
         Done::Nothing => Applied::Nothing,

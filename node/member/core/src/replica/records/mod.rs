@@ -5,6 +5,7 @@
 mod backlog;
 pub mod damage;
 pub mod machine;
+mod read_ahead;
 pub mod survey;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use raft::Ready;
 
 use crate::bugs::{Bug, planted};
+use crate::fetch::Fetch;
 use crate::group::LogPosition;
 use crate::map::Map;
 use crate::partition::{Command, Entry, Partition, Rules, check, txn};
@@ -23,6 +25,7 @@ use crate::replica::node::Node;
 use crate::replica::records::backlog::Backlog;
 use crate::replica::records::damage::Damage;
 use crate::replica::records::machine::{Applied, Machine};
+use crate::replica::records::read_ahead::ReadAhead;
 use crate::replica::recover::GroupRecord;
 use crate::replica::round::Context;
 use crate::replica::slice::Slice;
@@ -34,6 +37,7 @@ pub struct Records {
     table: TableId,
     machine: Machine,
     backlog: Backlog,
+    read_ahead: ReadAhead,
     /// A local time and the partition clock at that time, from the last heartbeat or change of leadership.
     clock: (Instant, u64),
     /// Term of the leader whose clock this is.
@@ -71,6 +75,7 @@ impl Records {
             table,
             machine: Machine::empty(table),
             backlog: Backlog::default(),
+            read_ahead: ReadAhead::default(),
             clock: (now, 0),
             clock_term: 0,
             wall_ms: 0,
@@ -89,7 +94,7 @@ impl Records {
 
     /// Loads the state machine from the current table. That of a damaged replica is empty.
     fn load_machine(&mut self, state: &dyn State) -> Result<(), Error> {
-        self.machine = Machine::empty(self.table);
+        (self.machine, self.read_ahead) = (Machine::empty(self.table), ReadAhead::default());
         if !self.is_damaged()
             && let Some(machine) = self.unless_damaged(Machine::load(state, self.table), state)?
         {
@@ -301,9 +306,26 @@ impl Records {
         if self.has_backlog(node) { log.bytes_after(applied) - log.bytes_after(self.backlog.last_index()) } else { 0 }
     }
 
-    /// Whether there is a next entry, and the overlay has room for it.
+    /// Whether the previous round has ended with a backlog.
+    pub fn had_backlog(&self) -> bool {
+        self.backlog.has_begun()
+    }
+
+    /// Returns the fetch of the next entry.
+    pub fn next_fetch(&self, node: &Node) -> Option<&dyn Fetch> {
+        self.read_ahead.of(node.applied().index + 1)
+    }
+
+    /// Whether the pages of the next entry are being read.
+    pub fn waits_for_pages(&self, node: &Node) -> bool {
+        self.next_fetch(node).is_some_and(|fetch| !fetch.is_done())
+    }
+
+    /// Whether there is a next entry that waits neither for its pages nor for room in the overlay.
     pub fn can_apply(&self, node: &Node, state: &dyn State, overlay_limit: usize) -> bool {
-        self.has_backlog(node) && self.backlog.has_room(state, overlay_limit, self.partition())
+        self.has_backlog(node)
+            && !self.waits_for_pages(node)
+            && self.backlog.has_room(state, overlay_limit, self.partition())
     }
 
     /// Whether this round can apply another entry.
@@ -322,22 +344,35 @@ impl Records {
         self.backlog.is_out_of_time && self.has_backlog(node)
     }
 
-    /// Applies the first entry of the backlog to the state machine.
-    pub fn apply_next(&mut self, cx: &mut Context, node: &mut Node) -> Result<AppliedEntry, Error> {
+    /// Applies the first entry of the backlog to the state machine. Returns `None` if it waits for the disk.
+    pub fn apply_next(&mut self, cx: &mut Context, node: &mut Node) -> Result<Option<AppliedEntry>, Error> {
         let entry = node.log().at(node.applied().index + 1).expect("the log has all unapplied entries");
         let (position, data) = (LogPosition { index: entry.index, term: entry.term }, entry.data.clone());
         let (entry_bytes, overlay_bytes) = (data.len(), cx.state.overlay_bytes());
         let was_restoring = self.is_restoring(node);
         self.unrecorded = true;
         // The first entry of a new leader is an empty no-op.
-        let (result, steps) = match data.is_empty() {
-            true => (Applied::Nothing, None),
-            false => self.machine.apply(cx.state, position.index, data)?,
+        let applied = match &mut self.machine {
+            _ if data.is_empty() => Some((Applied::Nothing, None)),
+            Machine::Partition(partition) => {
+                self.read_ahead.apply(cx.state, partition, position.index, data)?.map(machine::split)
+            }
+            Machine::Map(_) => Some(self.machine.apply(cx.state, position.index, data)?),
         };
+        let Some((result, steps)) = applied else { return Ok(None) };
         let added_bytes = cx.state.overlay_bytes().saturating_sub(overlay_bytes);
         self.backlog.note_applied(entry_bytes, added_bytes, cx.round.overlay_limit);
         node.set_applied(position);
-        Ok(AppliedEntry { position, result, steps, was_restoring })
+        Ok(Some(AppliedEntry { position, result, steps, was_restoring }))
+    }
+
+    /// Starts to fetch the pages of new entries.
+    pub fn read_ahead(&mut self, state: &dyn State, node: &Node) {
+        if let Machine::Partition(partition) = &self.machine
+            && !self.is_damaged()
+        {
+            self.read_ahead.advance(state, node, partition);
+        }
     }
 
     /// Records a backlog at the end of a round, and hides it from followers. This replica's messages start at `first_send`.
@@ -434,6 +469,6 @@ impl Records {
         if let Some(damage) = &self.damage {
             damage.store(state, self.table.group);
         }
-        self.machine = Machine::empty(self.table);
+        (self.machine, self.read_ahead) = (Machine::empty(self.table), ReadAhead::default());
     }
 }

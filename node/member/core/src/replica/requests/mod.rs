@@ -20,6 +20,7 @@ use annulus_types::id::RequestId;
 use raft::Ready;
 
 use crate::bugs::{Bug, planted};
+use crate::fetch::{Background, from_memory};
 use crate::group::LogPosition;
 use crate::map::{change, policy};
 use crate::partition::moment::{self, Response};
@@ -47,10 +48,12 @@ use crate::time::Instant;
 
 /// Maximum number of pending requests per group.
 const MAX_WAITING: usize = 4096;
-/// Higher limit for the requests that finish or probe transactions.
-const MAX_WAITING_TO_END: usize = 4 * MAX_WAITING;
+/// Higher limit for urgent requests.
+const MAX_WAITING_URGENT: usize = 4 * MAX_WAITING;
 /// Maximum number of unapplied entries that copy stored values. All other writes of the partition wait behind these copies.
 const MAX_COPYING: usize = 4;
+/// The same for entries that read ranges.
+const MAX_READING_RANGES: usize = 8;
 
 /// The reads and writes of a group that have no reply yet.
 #[derive(Debug, Default)]
@@ -64,6 +67,10 @@ pub struct Requests {
     txns: Transactions,
     /// Indexes of the proposed entries that copy stored values.
     copying: Vec<u64>,
+    /// Indexes of those that read ranges.
+    reading_ranges: Vec<u64>,
+    /// The pages for the search of `lock_waits`.
+    lock_search: Background,
 }
 
 /// Admission and waiting.
@@ -127,10 +134,7 @@ impl Requests {
         // Blocked requests also have a separate limit. Requests that finish transactions unblock them, so they get a
         // higher one.
         let others = self.active() + waiting_elsewhere;
-        let most = match operation {
-            Operation::Txn(txn::Command::Finish(_) | txn::Command::Probe(_)) => MAX_WAITING_TO_END,
-            _ => MAX_WAITING,
-        };
+        let most = if operation.is_urgent() { MAX_WAITING_URGENT } else { MAX_WAITING };
         operation.waits_for_lock() && locks >= MAX_WAITS || others >= most
     }
 
@@ -216,13 +220,13 @@ impl Requests {
                 cx.round.reply(caller.request, Reply::Write(outcome));
             }
             Some(position) => {
-                let Caller { request, deadline } = caller;
+                let deadline = caller.deadline;
                 // The lock wait time does not extend the deadline for committing the entry. But a retry arrives with a
                 // part of its wait used up. Without time of its own, it would fail again and again on a slow disk.
                 let for_retry = deadline.min(cx.now + node.election_timeout());
                 let commit_by = Some(deadline - lock_wait).filter(|commit_by| *commit_by > cx.now).unwrap_or(for_retry);
                 let proposal = Proposal { lock_wait: deadline.since(commit_by), ..Proposal::new(position, cx.now) };
-                self.proposals.push(Caller { request, deadline: commit_by }, proposal);
+                self.proposals.push(Caller { deadline: commit_by, ..caller }, proposal);
             }
         }
         self.await_finish_steps(cx, node, proposed, shares);
@@ -291,8 +295,8 @@ impl Requests {
         if let Some(response) = records.partition().and_then(|partition| partition.blocked_response(&name, &command)) {
             return cx.round.reply(caller.request, replies::keyspace(node, response));
         }
+        let unapplied = node.applied().index + 1..node.last_index() + 1;
         if command.copies_values() {
-            let unapplied = node.applied().index + 1..node.last_index() + 1;
             self.copying.retain(|index| unapplied.contains(index));
             if self.copying.len() >= MAX_COPYING {
                 let header =
@@ -302,7 +306,17 @@ impl Requests {
             }
             self.copying.push(unapplied.end);
         }
+        if command.reads_ranges() {
+            self.reading_ranges.retain(|index| unapplied.contains(index));
+            self.reading_ranges.push(unapplied.end);
+        }
         self.propose(cx, node, records, caller, Command::Keyspace(name, command));
+    }
+
+    /// Whether another entry that reads ranges would delay the later entries too much.
+    pub fn has_many_ranges(&self, node: &Node) -> bool {
+        let unapplied = node.applied().index + 1..=node.last_index();
+        self.reading_ranges.iter().filter(|index| unapplied.contains(index)).count() >= MAX_READING_RANGES
     }
 
     /// Handles a request for a moment that is not a read.
@@ -367,13 +381,16 @@ impl Requests {
     pub fn leave_places(&mut self, cx: &Context, node: &mut Node, records: &Records) -> Result<(), Error> {
         if !node.leads() {
             self.lock_waits.end_search();
+            self.lock_search = Background::default();
             return Ok(());
         }
         if self.is_paused(cx.now) {
             return Ok(());
         }
-        if let (Some(partition), Some(after)) = (records.partition(), self.lock_waits.search_after()) {
-            let (places, next) = partition.waiting_places(cx.state, &after)?;
+        if let (Some(partition), Some(after)) = (records.partition(), self.lock_waits.search_after())
+            && let Some((places, next)) =
+                self.lock_search.attempt(cx.state, || partition.waiting_places(cx.state, &after))?
+        {
             self.lock_waits.searched(places, next);
         }
         while let Some(left) = self.lock_waits.next_leaving() {
@@ -392,8 +409,12 @@ impl Requests {
     /// Reads the results of a transaction, if a request can be waiting for them.
     pub fn add_pages(&self, records: &Records, applied: &mut keyspace::Applied, state: &dyn State) {
         if let Some(partition) = records.partition().filter(|_| self.proposals.len() > 0) {
+            if records.had_backlog() {
+                // The caller reads ranges within its own share, and the later entries don't wait for that.
+                applied.scans.retain(|(_, scan)| scan.range.end == keyspace::End::Single);
+            }
             // The entry is applied, so its request must succeed. The caller reads the missing pages, and gets the error then.
-            let _ = partition.add_pages(state, applied);
+            let _ = from_memory(state, || partition.add_pages(state, applied));
         }
     }
 

@@ -91,7 +91,10 @@ mod tests {
     }
 
     fn propose(proposals: &mut Proposals, position: LogPosition, request: u64, deadline: Instant) {
-        proposals.push(Caller { request: RequestId(request), deadline }, Proposal::new(position, Instant(0)));
+        proposals.push(
+            Caller { request: RequestId(request), client: crate::request::Client::STORE, deadline },
+            Proposal::new(position, Instant(0)),
+        );
     }
 
     fn settled(proposals: &mut Proposals, position: LogPosition) -> Vec<(u64, ProposalOutcome)> {

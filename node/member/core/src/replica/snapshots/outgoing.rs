@@ -111,7 +111,7 @@ impl Outgoing {
             self.begin(cx, node, table, to)?;
         }
         let Some(sending) = self.sending.get_mut(&to) else { return Ok(false) };
-        let chunks = sending.fill_window(cx.now, &mut cx.round.pace, purpose)?;
+        let chunks = sending.fill_window(cx.now, &mut cx.round.pace, purpose, &mut cx.round.chunk_pages)?;
         sends.extend(chunks.into_iter().map(|chunk| (to, chunk_message(node.group(), chunk))));
         Ok(sending.has_room())
     }

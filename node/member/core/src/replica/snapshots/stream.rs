@@ -19,6 +19,7 @@ use std::time::Duration;
 use annulus_types::id::MemberId;
 use bytes::Bytes;
 
+use crate::fetch::Background;
 use crate::group::Configuration;
 use crate::message::{Chunk, Stream};
 use crate::partition::check::Audit;
@@ -129,12 +130,18 @@ impl Sending {
         self.unacknowledged.len() < WINDOW && self.unacknowledged_bytes < self.window_bytes && self.from.is_some()
     }
 
-    /// Returns as many new chunks as the window and the rate limit allow.
-    pub fn fill_window(&mut self, now: Instant, pace: &mut Pace, purpose: Purpose) -> Result<Vec<Chunk>, state::Error> {
+    /// Returns as many new chunks as the window, the rate limit and the pages in memory allow.
+    pub fn fill_window(
+        &mut self,
+        now: Instant,
+        pace: &mut Pace,
+        purpose: Purpose,
+        pages: &mut Background,
+    ) -> Result<Vec<Chunk>, state::Error> {
         let mut chunks = Vec::new();
         self.window_bytes = pace.max_unacknowledged_bytes / 2;
         while self.content.is_some() && self.has_room() && pace.allows(now, purpose) {
-            let chunk = self.make_chunk()?;
+            let Some(chunk) = self.make_chunk(pages)? else { break };
             pace.sent(chunk.bytes(), purpose);
             self.unacknowledged_bytes += chunk.bytes();
             self.unacknowledged.push_back(chunk.clone());
@@ -178,11 +185,11 @@ impl Sending {
         (Progress::Underway, self.unacknowledged.iter().cloned().collect())
     }
 
-    fn make_chunk(&mut self) -> Result<Chunk, state::Error> {
+    fn make_chunk(&mut self, pages: &mut Background) -> Result<Option<Chunk>, state::Error> {
         let content = self.content.as_ref().expect("the snapshot has started");
-        let from = self.from.take().expect("there is more to send");
+        let from = self.from.as_ref().expect("there is more to send");
         let (mut records, mut bytes, mut next) = (Vec::new(), 0, None);
-        content.view.range(&from, &mut |key, value| {
+        let visit = &mut |key: &[u8], value: &[u8]| {
             if bytes >= CHUNK_BYTES {
                 next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
@@ -190,12 +197,15 @@ impl Sending {
             bytes += key.len() + value.len();
             records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             ControlFlow::Continue(())
-        })?;
+        };
+        if pages.attempt(&*content.view, || content.view.range(from, visit))?.is_none() {
+            return Ok(None);
+        }
         let last = next.is_none().then(|| content.configuration.clone());
         let chunk = Chunk { stream: content.stream, number: self.number, records, last };
         self.number += 1;
         self.from = next;
-        Ok(chunk)
+        Ok(Some(chunk))
     }
 }
 

@@ -1,15 +1,16 @@
 //! Responds to the members that wait for the changes of a keyspace.
 
+use crate::fetch::Attempted;
 use crate::partition::Partition;
-use crate::partition::keyspace::{Changes, ChangesQuery, Header, Name, Output, Response};
+use crate::partition::keyspace::{Changes, ChangesQuery, Header, Name, Output, Request, Response};
 use crate::replica::error::Error;
 use crate::replica::node::Node;
 use crate::replica::records::Records;
 use crate::replica::replies;
-use crate::replica::round::Context;
-use crate::replica::waiting::Caller;
+use crate::replica::round::{Context, Earlier};
+use crate::replica::waiting::{Caller, Waiting};
 use crate::replica::watchers::{KeyspaceQuery, Watchers};
-use crate::request::{Refusal, Reply};
+use crate::request::{Operation, Refusal, Reply};
 use crate::state::State;
 
 /// Maximum number of requests that wait for the changes of a partition's keyspaces.
@@ -49,16 +50,23 @@ impl Watchers {
 
     /// Responds to the waiting requests whose keyspace has changed.
     pub(super) fn send_keyspace_changes(&mut self, cx: &mut Context, node: &Node, records: &Records) {
-        let mut waiting = std::mem::take(&mut self.of_keyspaces);
-        waiting.respond(cx.round, |_, request| {
-            if request.header_without_changes(node, records).is_some() {
-                return None;
+        let has_changes = |request: &KeyspaceQuery| request.header_without_changes(node, records).is_none();
+        for Waiting { caller, content: request } in self.of_keyspaces.take_if(has_changes) {
+            let read = |partition| {
+                cx.state.begin_attempt(None);
+                let reply = request.read(node, partition, cx.state, self.is_current(node, records, cx.now));
+                Attempted::end(cx.state, reply).ok()
+            };
+            match records.readable_partition(node).and_then(read) {
+                Some(Attempted::Done(reply)) => cx.round.reply(caller.request, reply),
+                Some(Attempted::Missed(fetch)) => {
+                    let operation = Operation::Keyspace(Request::Changes(request.name, request.query));
+                    cx.round.set_aside(node.group(), caller, operation, fetch, &Earlier::default());
+                }
+                // After a failed read, the member asks another replica. The next tick notices the damage.
+                None => cx.round.reply(caller.request, Reply::Refused(Refusal::NoReplica)),
             }
-            // After a failed read, the member asks another replica. The next tick notices the damage.
-            let read = |partition| request.read(node, partition, cx.state, self.is_current(node, records, cx.now)).ok();
-            Some(records.readable_partition(node).and_then(read).unwrap_or(Reply::Refused(Refusal::NoReplica)))
-        });
-        self.of_keyspaces = waiting;
+        }
     }
 
     /// Responds without changes to the requests that must not wait longer.

@@ -11,6 +11,7 @@ use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
 use annulus_core::recovery::Phase;
 use annulus_core::replica::{Replica, Settings};
+use annulus_core::request::Client;
 use annulus_core::state::MemoryState;
 use annulus_core::time::Instant;
 use bytes::Bytes;
@@ -227,7 +228,7 @@ impl World {
         let deadline = self.members.get(&number)?.now + timeout;
         for operation in operations {
             self.requests += 1;
-            let request = Request { id: RequestId(self.requests), group, deadline, operation };
+            let request = Request { id: RequestId(self.requests), group, client: Client::STORE, deadline, operation };
             self.step(number, Input::Request(request))?;
         }
         self.end_round(number);

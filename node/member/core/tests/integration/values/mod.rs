@@ -29,6 +29,7 @@ use annulus_core::partition::{
     MergedPage, Outcome, Page, PreparedKey, Rules, Scan, TxnQuery, TxnReport, Write, lock,
 };
 use annulus_core::replica::{Configuration, Configure, GroupRecord, Step, Tombstone};
+use annulus_core::request::Client;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
@@ -364,7 +365,10 @@ pub fn item() -> impl Strategy<Value = FrameItem> {
     prop_oneof![
         1 => hello.prop_map(FrameItem::Hello),
         4 => peer_message().prop_map(FrameItem::Group),
-        2 => forward.prop_map(FrameItem::Forward),
+        2 => (any::<Option<u64>>(), forward).prop_map(|(client, forward)| match client {
+            Some(client) => FrameItem::ForwardFor(Client(client), forward),
+            None => FrameItem::Forward(forward),
+        }),
         2 => (ticket(), reply()).prop_map(|(ticket, reply)| FrameItem::Forwarded { ticket, reply }),
         1 => bytes(30).prop_map(FrameItem::Map),
         1 => any::<u16>().prop_map(FrameItem::SupportedLevel),

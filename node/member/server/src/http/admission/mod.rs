@@ -37,6 +37,7 @@ use self::gate::{Gate, Rejected};
 use self::visit::Visit;
 use super::state::edge::Edge;
 use super::state::port::Port;
+use crate::client_tasks;
 use crate::limiting::rejections::Limit;
 use crate::router::Router;
 use crate::security::InEffect;
@@ -68,6 +69,7 @@ pub(super) async fn admit<R: Router>(
     let policy = security.in_effect();
     let Identity { caller, keyspace } =
         identify(&policy).map_err(|rejected| rejected.report(&security.audit, visit.event()))?;
+    client_tasks::set_client(client_tasks::identify(caller.subject(), visit.source));
     visit.set_identity(caller, policy);
     if let Some(keyspace) = &keyspace {
         visit.set_keyspace(&keyspace.name);

@@ -50,7 +50,7 @@ pub(crate) struct Visit<'a> {
     pub(super) target: Target,
     pub(super) parts: &'a Parts,
     port: Port,
-    source: Option<SocketAddr>,
+    pub(super) source: Option<SocketAddr>,
     /// The sender, and the policy by which it was identified.
     identity: OnceCell<(Rc<Caller>, Arc<InEffect>)>,
     keyspace: OnceCell<keyspace::Name>,

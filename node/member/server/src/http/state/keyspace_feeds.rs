@@ -64,7 +64,7 @@ impl Feeds {
         let shared = Rc::new(SharedFeed { feed, streams: RefCell::default(), clock, patience, member });
         feeds.retain(|_, feed| feed.strong_count() > 0);
         feeds.insert(key, Rc::downgrade(&shared));
-        client_tasks::spawn(Rc::clone(&shared).poll(Rc::clone(router), Arc::clone(resources)));
+        client_tasks::spawn_shared(Rc::clone(&shared).poll(Rc::clone(router), Arc::clone(resources)));
         shared
     }
 }

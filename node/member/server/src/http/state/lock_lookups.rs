@@ -50,7 +50,7 @@ impl Lookups {
             Entry::Vacant(place) => {
                 place.insert(Lookup { deadline, writes: vec![sender] });
                 // This task runs after all tasks that are ready now, so their writes share the lookup.
-                client_tasks::spawn(self.clone().send(Rc::clone(router), group, lock.clone()));
+                client_tasks::spawn_shared(self.clone().send(Rc::clone(router), group, lock.clone()));
             }
         }
         match reply.await {

@@ -50,7 +50,7 @@ pub(super) fn feed<R: Router>(router: &Rc<R>, resources: &Arc<Resources>, map: &
     let mut active = resources.watches.active.lock().unwrap_or_else(PoisonError::into_inner);
     Arc::clone(active.get_or_insert_with(|| {
         let shared = Arc::new(SharedFeed::new(map, router.status().id, resources.limits.watches.recent_bytes));
-        client_tasks::spawn(run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
+        client_tasks::spawn_shared(run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
         shared
     }))
 }

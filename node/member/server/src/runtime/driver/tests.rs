@@ -1,7 +1,7 @@
 //! Drives one lane from several threads. It ticks only once an hour, so a missed wake-up makes the test time out.
 
 use annulus_core::id::{ClusterId, GroupId, MemberId};
-use annulus_core::lane::{LogBudget, Operation, Refusal, Reply};
+use annulus_core::lane::{Client, LogBudget, Operation, Refusal, Reply};
 use annulus_core::map::{Map, Member, MemberState};
 use annulus_core::partition::{Change, Condition, Consistency, Key, Outcome, Scan, Write};
 use annulus_core::replica::Settings;
@@ -129,7 +129,7 @@ impl Io {
         let (waiting, receiver) = self.waiters.wait(waits_for);
         let reply_to = ReplyTo::Local(waiting.number());
         let deadline = self.clock.now() + 2 * LONG;
-        self.lanes.send(0, LaneInput::Request { group, operation, deadline, reply_to }).unwrap();
+        self.lanes.send(0, LaneInput::Request { group, client: Client::STORE, operation, deadline, reply_to }).unwrap();
         receiver.await.unwrap()
     }
 }

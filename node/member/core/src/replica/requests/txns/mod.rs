@@ -12,6 +12,7 @@ mod scan_pauses;
 use annulus_types::id::RequestId;
 
 use crate::changes;
+use crate::fetch::from_memory;
 use crate::partition::{Command, Partition, Rules, Scan, TxnReport, txn};
 use crate::phases::Hold;
 use crate::replica::error::Error;
@@ -65,7 +66,7 @@ impl Transactions {
         operation: &Operation,
         may_read: impl Fn() -> bool,
     ) -> Result<Admission, Error> {
-        if let Some(outcome) = self.immediate_failure(cx, partition, operation, may_read)? {
+        if let Some(outcome) = self.immediate_failure(cx, partition, operation, may_read) {
             return Ok(Admission::Reply(Reply::Txn(outcome.at_level(node.format_level()))));
         }
         match operation {
@@ -96,33 +97,33 @@ impl Transactions {
     }
 
     /// Returns the outcome if the leader can report a failed condition without a log entry. This requires a lease, and a new
-    /// transaction that has no fence and would leave no record.
+    /// transaction that has no fence and would leave no record. After a failed read, the entry decides.
     fn immediate_failure(
         &self,
         cx: &Context,
         partition: &Partition,
         operation: &Operation,
         may_read: impl Fn() -> bool,
-    ) -> Result<Option<txn::Outcome>, Error> {
+    ) -> Option<txn::Outcome> {
         let (id, part, is_alone) = match operation {
             Operation::Txn(txn::Command::Prepare(prepare)) if prepare.fails_fast() => {
                 (&prepare.id, &prepare.part, false)
             }
             Operation::Txn(txn::Command::Alone(alone)) if alone.fails_fast() => (&alone.id, &alone.part, true),
-            _ => return Ok(None),
+            _ => return None,
         };
         // A stale fence takes precedence over a failed condition.
         if part.fence.is_some() || !may_read() {
-            return Ok(None);
+            return None;
         }
-        let failed = partition.certain_failures(cx.state, part, |id| self.finish_queue.commits(id))?;
-        if failed.is_empty() || partition.knows_attempt(cx.state, id)? {
-            return Ok(None);
+        let failed = partition.certain_failures(cx.state, part, |id| self.finish_queue.commits(id)).ok()?;
+        if failed.is_empty() || partition.knows_attempt(cx.state, id).ok()? {
+            return None;
         }
-        Ok(Some(match is_alone {
+        Some(match is_alone {
             true => txn::Outcome::Done { decision: txn::Decision::Otherwise, results: Vec::new(), failed },
             false => txn::Outcome::ConditionFailed(failed),
-        }))
+        })
     }
 
     /// The response to a prepare that a listing has paused. A transaction that is known here gets its outcome instead.
@@ -186,15 +187,13 @@ impl Transactions {
         number: u64,
         released: Option<&txn::Resource>,
         may_read: impl Fn() -> bool,
-    ) -> Result<Option<Waiting<Operation>>, Error> {
-        let Some((partition, operation)) = records.partition().zip(self.blocked.operation(number)) else {
-            return Ok(None);
-        };
+    ) -> Option<Waiting<Operation>> {
+        let (partition, operation) = records.partition().zip(self.blocked.operation(number))?;
         let is_free = released.is_some_and(|resource| !self.proposed_holds.takes(resource));
-        if !is_free && self.immediate_failure(cx, partition, operation, may_read)?.is_none() {
-            return Ok(None);
+        if !is_free && from_memory(cx.state, || self.immediate_failure(cx, partition, operation, may_read)).is_none() {
+            return None;
         }
-        Ok(self.blocked.take(number).inspect(|request| cx.round.holds.push((request.caller.request, Hold::Ended))))
+        self.blocked.take(number).inspect(|request| cx.round.holds.push((request.caller.request, Hold::Ended)))
     }
 
     /// Number of blocked requests.

@@ -1,0 +1,35 @@
+//! The threads that read the missing pages of a lane.
+//!
+//! # Why each thread starts the next one
+//!
+//! A lane whose pages are in memory needs few of them. A thread also inherits the priority of its parent, so the checkpoint thread must
+//! not start one.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use annulus_storage::ReadPool;
+
+/// Maximum number of reads that a lane has in flight.
+const MAX_THREADS: usize = 32;
+
+/// Starts the first thread. All threads run until the lane is dropped.
+pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
+    start_thread(lane, Arc::clone(pool), Arc::new(AtomicUsize::new(1)))
+}
+
+fn start_thread(lane: u32, pool: Arc<ReadPool>, threads: Arc<AtomicUsize>) -> io::Result<()> {
+    let serve = move || {
+        pool.serve(|| {
+            let one_more = |count| (count < MAX_THREADS).then_some(count + 1);
+            if threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+                && let Err(error) = start_thread(lane, Arc::clone(&pool), Arc::clone(&threads))
+            {
+                tracing::warn!(lane, %error, "the lane can't start another thread, so fewer of its reads run in parallel");
+            }
+        });
+    };
+    thread::Builder::new().name(format!("read-{lane}")).spawn(serve).map(drop)
+}

@@ -1,0 +1,84 @@
+//! The pages that the pool reads ahead for a checkpoint. redb would read one after the other.
+//!
+//! redb first reads the pages that it changes. At the commit, it reads the new pages again to compute their checksums, in nearly the order
+//! in which it has written them. So a read of one new page starts those that were written around it.
+//!
+//! A page from here can be outdated. The caller verifies it, like a page from the disk.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::page_cache::CachedPage;
+use super::read_pool::Batch;
+
+/// Size of a run of new pages.
+const RUN_BYTES: usize = 256 << 10;
+/// Number of runs that a read starts, including its own.
+const STARTED_RUNS: usize = 3;
+/// Number of runs that stay in memory. Most of their pages have left them by then.
+const KEPT_RUNS: usize = 12;
+
+/// The offsets and sizes of pages that were written one after the other.
+pub(super) type Run = Vec<(u64, usize)>;
+
+/// The reads of one transaction.
+#[derive(Debug, Default)]
+pub(super) struct CheckpointReads {
+    /// The old pages of the next changes.
+    pub(super) old: Option<Arc<Batch>>,
+    /// The cached pages that the transaction has read in order to change them.
+    pub(super) replaced: Vec<u64>,
+    pub(super) is_committing: bool,
+    runs: Vec<Run>,
+    last_run_bytes: usize,
+    /// The run of each new page that the commit has not read yet.
+    run_of: BTreeMap<u64, usize>,
+    /// The run that was used last is at the end.
+    started: VecDeque<(usize, Arc<Batch>)>,
+}
+
+impl CheckpointReads {
+    pub(super) fn written(&mut self, offset: u64, bytes: usize) {
+        if self.is_committing {
+            self.run_of.remove(&offset);
+            return;
+        }
+        if self.runs.is_empty() || self.last_run_bytes >= RUN_BYTES {
+            self.runs.push(Run::new());
+            self.last_run_bytes = 0;
+        }
+        let last = self.runs.len() - 1;
+        self.last_run_bytes += bytes;
+        self.runs[last].push((offset, bytes));
+        self.run_of.insert(offset, last);
+    }
+
+    /// Whether the transaction has written this page.
+    pub(super) fn is_new(&self, offset: u64) -> bool {
+        self.run_of.contains_key(&offset)
+    }
+
+    /// Removes an old page.
+    pub(super) fn take_old(&self, offset: u64) -> Option<CachedPage> {
+        self.old.as_ref()?.take(offset)
+    }
+
+    /// Waits for a new page that the commit needs. `start` offers a run to the pool.
+    pub(super) fn take_new(&mut self, offset: u64, start: impl Fn(Run) -> Arc<Batch>) -> Option<CachedPage> {
+        let own = *self.run_of.get(&offset).filter(|_| self.is_committing)?;
+        for number in (own..self.runs.len().min(own + STARTED_RUNS)).rev() {
+            let known = self.started.iter().position(|(started, _)| *started == number);
+            let is_unread = |(offset, _): &(u64, usize)| self.run_of.get(offset) == Some(&number);
+            let begin = || (number, start(self.runs[number].iter().copied().filter(is_unread).collect()));
+            let run = known.and_then(|at| self.started.remove(at)).unwrap_or_else(begin);
+            self.started.push_back(run);
+        }
+        self.started.drain(..self.started.len().saturating_sub(KEPT_RUNS));
+        self.run_of.remove(&offset);
+        let (_, batch) = self.started.back()?;
+        batch.take(offset).or_else(|| {
+            batch.finish();
+            batch.take(offset)
+        })
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads from the kernel's cache without waiting, and notices when a file's reads reach the device.
+//!
+//! # Why ordinary reads must confirm the cache
+//!
+//! A read without waiting is tried only shortly after an ordinary read was quick. That saves a system call for each page while the kernel has
+//! none of them. It also leaves some ordinary reads, whose times show a slow member.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Instant;
+
+/// A quick read takes less than this, plus the time for its bytes.
+const QUICK_US: u64 = 50;
+const BYTES_PER_US: u64 = 1000;
+const CONFIRMED_FOR_US: u64 = 100_000;
+/// Number of slow reads in a row that make a file cold. A single one may have waited for a CPU.
+const SLOW_READS: u32 = 4;
+const COLD_FOR_US: u64 = 600_000_000;
+
+/// The recent reads of one file. The times are microseconds since it was opened.
+#[derive(Debug)]
+pub(super) struct KernelCache {
+    opened: Instant,
+    confirmed_until: AtomicU64,
+    /// It is 0 while the file is not cold.
+    cold_until: AtomicU64,
+    slow_reads: AtomicU32,
+}
+
+impl KernelCache {
+    pub(super) fn new() -> Self {
+        let (confirmed_until, cold_until, slow_reads) = Default::default();
+        Self { opened: Instant::now(), confirmed_until, cold_until, slow_reads }
+    }
+
+    /// Runs and measures an ordinary read.
+    pub(super) fn read(&self, file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let began = self.now();
+        file.read_exact_at(buffer, offset)?;
+        let now = self.now();
+        if now - began < QUICK_US + buffer.len() as u64 / BYTES_PER_US {
+            self.slow_reads.store(0, Ordering::Relaxed);
+            self.confirmed_until.store(now + CONFIRMED_FOR_US, Ordering::Relaxed);
+            if self.cold_until.load(Ordering::Relaxed) < now {
+                self.cold_until.store(0, Ordering::Relaxed);
+            }
+        } else if self.slow_reads.fetch_add(1, Ordering::Relaxed) >= SLOW_READS - 1 {
+            self.cold_until.store(now + COLD_FOR_US, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the kernel has filled `buffer` without waiting.
+    pub(super) fn try_read(&self, file: &File, offset: u64, buffer: &mut [u8]) -> bool {
+        let now = self.now();
+        if now >= self.confirmed_until.load(Ordering::Relaxed) {
+            return false;
+        }
+        let result = read_without_waiting(file, offset, buffer);
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            self.cold_until.store(now + COLD_FOR_US, Ordering::Relaxed);
+        }
+        result.is_ok_and(|bytes| bytes == buffer.len())
+    }
+
+    pub(super) fn is_cold(&self) -> bool {
+        self.cold_until.load(Ordering::Relaxed) > 0
+    }
+
+    fn now(&self) -> u64 {
+        u64::try_from(self.opened.elapsed().as_micros()).expect("a process ends before that")
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn read_without_waiting(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], offset, rustix::io::ReadWriteFlags::NOWAIT)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_without_waiting(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,0 +1,159 @@
+//! The cache of a lane's pages. No I/O.
+//!
+//! ```text
+//!  leaf ───▶ new ──used again──▶ reused        A page that was not used since its last turn leaves at the front of its queue.
+//!  branch ─▶ branches
+//! ```
+//!
+//! New leaves go first, so a scan replaces only those. Branches go last, because each lookup needs them. The queues of the leaves follow
+//! S3-FIFO (Yang and others, 2023).
+//!
+//! # Why redb's cache does not serve reads
+//!
+//! It can't report a missing page without reading it, and it does not prefer branches.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hashbrown::HashTable;
+
+use super::page::{Layout, PAGE_BYTES, Page};
+
+/// Each shard has its own lock, so a thread that loses its CPU rarely delays the lane.
+const MAX_SHARDS: usize = 64;
+const MIN_SHARD_BYTES: usize = 512 << 10;
+/// Each queue of leaves may keep this fraction of a shard, whatever the other queues need.
+const LEAF_DIVISOR: usize = 8;
+
+/// The content of a page. An offset is reused, so a reader must compare the checksum with that of its link.
+#[derive(Debug, Clone)]
+pub(super) struct CachedPage {
+    pub(super) checksum: u128,
+    pub(super) bytes: Arc<[u8]>,
+}
+
+#[derive(Debug)]
+pub(super) struct PageCache {
+    shards: Box<[Mutex<Shard>]>,
+    shard_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Shard {
+    slots: HashTable<Slot>,
+    /// Indexed by [`Class`].
+    queues: [Queue; 3],
+    last_ticket: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Class {
+    New,
+    Reused,
+    Branch,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Offsets and tickets. Those of removed pages stay for a while.
+    order: VecDeque<(u64, u64)>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Slot {
+    offset: u64,
+    page: CachedPage,
+    class: Class,
+    ticket: u64,
+    is_used: bool,
+}
+
+impl CachedPage {
+    /// Computes the checksum. Returns `None` if the bytes are no page of a table.
+    pub(super) fn new(bytes: Arc<[u8]>) -> Option<Self> {
+        Some(Self { checksum: Page::parse(&bytes, Layout::default())?.checksum()?, bytes })
+    }
+
+    pub(super) fn parsed(&self) -> Page<'_> {
+        Page::parse(&self.bytes, Layout::default()).expect("the page was parsed for its checksum")
+    }
+}
+
+impl PageCache {
+    pub(super) fn new(bytes: usize) -> Self {
+        let shards = 1 << (bytes / MIN_SHARD_BYTES).clamp(1, MAX_SHARDS).ilog2();
+        Self { shards: (0..shards).map(|_| Mutex::default()).collect(), shard_bytes: bytes / shards }
+    }
+
+    /// Returns a page, and counts that as a use.
+    pub(super) fn get(&self, offset: u64) -> Option<CachedPage> {
+        let mut shard = self.shard(offset);
+        let slot = shard.slots.find_mut(hash(offset), |slot| slot.offset == offset)?;
+        slot.is_used = true;
+        Some(slot.page.clone())
+    }
+
+    /// Like [`Self::get`], without a use.
+    pub(super) fn peek(&self, offset: u64) -> Option<CachedPage> {
+        self.shard(offset).slots.find(hash(offset), |slot| slot.offset == offset).map(|slot| slot.page.clone())
+    }
+
+    pub(super) fn insert(&self, offset: u64, page: CachedPage) {
+        let class = if page.parsed().is_leaf { Class::New } else { Class::Branch };
+        let mut shard = self.shard(offset);
+        shard.remove(offset, None);
+        if page.bytes.len() <= self.shard_bytes {
+            shard.push(offset, page, class);
+            shard.shrink(self.shard_bytes);
+        }
+    }
+
+    pub(super) fn remove(&self, offset: u64) {
+        self.shard(offset).remove(offset, None);
+    }
+
+    fn shard(&self, offset: u64) -> MutexGuard<'_, Shard> {
+        // The table uses the lowest and the highest bits.
+        let number = (hash(offset) >> 48) as usize & (self.shards.len() - 1);
+        self.shards[number].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shard {
+    fn push(&mut self, offset: u64, page: CachedPage, class: Class) {
+        self.last_ticket += 1;
+        let (ticket, queue, slots) = (self.last_ticket, &mut self.queues[class as usize], &mut self.slots);
+        if queue.order.len() > 2 * slots.len() {
+            queue.order.retain(|(offset, ticket)| slots.find(hash(*offset), |slot| slot.ticket == *ticket).is_some());
+        }
+        queue.bytes += page.bytes.len();
+        queue.order.push_back((offset, ticket));
+        slots.insert_unique(hash(offset), Slot { offset, page, class, ticket, is_used: false }, |slot| {
+            hash(slot.offset)
+        });
+    }
+
+    fn remove(&mut self, offset: u64, ticket: Option<u64>) -> Option<Slot> {
+        let matches = |slot: &Slot| slot.offset == offset && ticket.is_none_or(|ticket| ticket == slot.ticket);
+        let (slot, _) = self.slots.find_entry(hash(offset), matches).ok()?.remove();
+        self.queues[slot.class as usize].bytes -= slot.page.bytes.len();
+        Some(slot)
+    }
+
+    fn shrink(&mut self, max_bytes: usize) {
+        while self.queues.iter().map(|queue| queue.bytes).sum::<usize>() > max_bytes {
+            let is_long = |class: &Class| self.queues[*class as usize].bytes > max_bytes / LEAF_DIVISOR;
+            let class = [Class::New, Class::Reused].into_iter().find(is_long).unwrap_or(Class::Branch);
+            let (offset, ticket) = self.queues[class as usize].order.pop_front().expect("the queue has bytes");
+            if let Some(slot) = self.remove(offset, Some(ticket)).filter(|slot| slot.is_used) {
+                self.push(offset, slot.page, if class == Class::New { Class::Reused } else { class });
+            }
+        }
+    }
+}
+
+fn hash(offset: u64) -> u64 {
+    let product = (offset / PAGE_BYTES).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    product ^ product >> 32
+}

@@ -1,0 +1,319 @@
+//! The reads that run outside a lane, and the pages that they hold for it. The caller provides the threads.
+//!
+//! ```text
+//!  start ─▶ ready ──one job, then the next batch──▶ done ──drop──▶ the memory is free
+//!            ▲ └─▶ deferred: no memory ─┐
+//!            └──────────────────────────┘
+//! ```
+//!
+//! # Invariants
+//!
+//! - A batch keeps its pages, whatever the cache does. So each attempt gets further than the one before.
+//! - Beyond the limit, only small batches and one other batch continue. That one waits for no other batch.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use annulus_core::fetch::{Fetch, Need};
+
+use super::page_cache::CachedPage;
+
+/// A batch may hold this much, whatever the others hold. It is enough for one small record.
+const SMALL_BYTES: usize = 16 << 10;
+/// No entry is read ahead while this number of batches exists.
+const MAX_BATCHES_AHEAD: usize = 512;
+
+/// Reads one page or the path to one leaf, and adds the pages to the batch.
+pub(super) type Job = Box<dyn FnOnce(&Batch) + Send>;
+
+/// The queue of a lane's reads.
+pub struct ReadPool {
+    queue: Mutex<Queue>,
+    has_work: Condvar,
+    max_bytes: AtomicUsize,
+    bytes: AtomicUsize,
+    batches: AtomicUsize,
+    blocking_reads: AtomicU64,
+    on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    ready: VecDeque<Weak<Batch>>,
+    deferred: Vec<Weak<Batch>>,
+    beyond_limit: Weak<Batch>,
+    idle_threads: usize,
+    is_closed: bool,
+}
+
+/// The pages that one piece of work has missed. Dropping it cancels the jobs that have not begun.
+pub(super) struct Batch {
+    pool: Arc<ReadPool>,
+    content: Mutex<Content>,
+    unfinished: AtomicUsize,
+    has_finished: Condvar,
+}
+
+#[derive(Default)]
+struct Content {
+    jobs: VecDeque<Job>,
+    pages: BTreeMap<u64, CachedPage>,
+    bytes: usize,
+    /// `None` for a checkpoint.
+    need: Option<Need>,
+    attempts: usize,
+    has_failed: bool,
+}
+
+impl Default for ReadPool {
+    fn default() -> Self {
+        Self {
+            queue: Mutex::default(),
+            has_work: Condvar::new(),
+            max_bytes: AtomicUsize::new(4 << 20),
+            bytes: AtomicUsize::new(0),
+            batches: AtomicUsize::new(0),
+            blocking_reads: AtomicU64::new(0),
+            on_done: OnceLock::new(),
+        }
+    }
+}
+
+impl ReadPool {
+    /// Sets the memory for the pages that all batches hold.
+    pub fn limit(&self, bytes: usize) {
+        self.max_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Sets the function that wakes the lane when a fetch is done. Only the first call has an effect.
+    pub fn on_done(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        self.on_done.get_or_init(|| wake);
+    }
+
+    /// Returns the number of pages for which the lane itself has waited.
+    pub fn blocking_reads(&self) -> u64 {
+        self.blocking_reads.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of batches that wait for a thread.
+    pub fn waiting(&self) -> usize {
+        self.queue().ready.len()
+    }
+
+    /// Runs one job of the batch at this place in the queue, if there is one.
+    pub fn run_job(&self, place: usize) {
+        let next = self.queue().ready.remove(place);
+        next.inspect(|batch| self.continue_batch(batch));
+    }
+
+    /// Runs jobs until the lane is dropped. Calls `on_busy` before a job if no other thread is idle.
+    pub fn serve(&self, mut on_busy: impl FnMut()) {
+        loop {
+            let mut queue = self.queue();
+            queue.idle_threads += 1;
+            let woken = self.has_work.wait_while(queue, |queue| queue.ready.is_empty() && !queue.is_closed);
+            queue = woken.unwrap_or_else(PoisonError::into_inner);
+            queue.idle_threads -= 1;
+            let (Some(batch), is_last) = (queue.ready.pop_front(), queue.idle_threads == 0) else { return };
+            drop(queue);
+            if is_last {
+                on_busy();
+            }
+            self.continue_batch(&batch);
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.queue().is_closed = true;
+        self.has_work.notify_all();
+    }
+
+    pub(super) fn count_blocking_read(&self) {
+        self.blocking_reads.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether there is room for pages that no work needs yet.
+    pub(super) fn may_read_ahead(&self) -> bool {
+        self.has_room(2) && self.batches.load(Ordering::Relaxed) < MAX_BATCHES_AHEAD
+    }
+
+    pub(super) fn max_bytes(&self) -> usize {
+        self.max_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the batches hold less than the limit, divided by `divisor`.
+    fn has_room(&self, divisor: usize) -> bool {
+        self.bytes.load(Ordering::Relaxed) < self.max_bytes() / divisor
+    }
+
+    /// The drop of a batch locks the queue, so this function upgrades the reference without that lock.
+    fn continue_batch(&self, weak: &Weak<Batch>) {
+        let Some(batch) = weak.upgrade() else { return };
+        let mut content = batch.content();
+        let (need, is_small) = (content.need, content.bytes < SMALL_BYTES && content.jobs.len() <= 2);
+        if need == Some(Need::Now) && !is_small && self.defers(weak) {
+            return;
+        }
+        let (Some(job), has_more) = (content.jobs.pop_front(), !content.jobs.is_empty()) else { return };
+        drop(content);
+        if has_more {
+            self.push(weak.clone());
+        }
+        if need != Some(Need::Soon) || self.has_room(2) {
+            job(&batch);
+        }
+        batch.end_job(need);
+    }
+
+    fn defers(&self, batch: &Weak<Batch>) -> bool {
+        let mut queue = self.queue();
+        if self.has_room(1) {
+            return false;
+        }
+        if queue.beyond_limit.strong_count() == 0 {
+            queue.beyond_limit = batch.clone();
+        }
+        let waits = !queue.beyond_limit.ptr_eq(batch);
+        queue.deferred.extend(waits.then(|| batch.clone()));
+        waits
+    }
+
+    fn push(&self, batch: Weak<Batch>) {
+        let mut queue = self.queue();
+        // No thread removes dropped batches while the disk hangs.
+        if queue.ready.len() > 2 * self.batches.load(Ordering::Relaxed) + 64 {
+            queue.ready.retain(|batch| batch.strong_count() > 0);
+        }
+        queue.ready.push_back(batch);
+        let has_idle = queue.idle_threads > 0;
+        drop(queue);
+        if has_idle {
+            self.has_work.notify_one();
+        }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Batch {
+    pub(super) fn new(pool: &Arc<ReadPool>) -> Arc<Self> {
+        pool.batches.fetch_add(1, Ordering::Relaxed);
+        let (content, unfinished) = (Mutex::default(), AtomicUsize::new(0));
+        Arc::new(Self { pool: Arc::clone(pool), content, unfinished, has_finished: Condvar::new() })
+    }
+
+    /// Adds the jobs of another attempt.
+    pub(super) fn add_jobs(&self, jobs: impl ExactSizeIterator<Item = Job>) {
+        self.unfinished.fetch_add(jobs.len(), Ordering::Relaxed);
+        let mut content = self.content();
+        content.jobs.extend(jobs);
+        content.attempts += 1;
+    }
+
+    pub(super) fn attempts(&self) -> usize {
+        self.content().attempts
+    }
+
+    pub(super) fn get(&self, offset: u64) -> Option<CachedPage> {
+        self.content().pages.get(&offset).cloned()
+    }
+
+    /// Removes a page of a checkpoint.
+    pub(super) fn take(&self, offset: u64) -> Option<CachedPage> {
+        self.content().pages.remove(&offset)
+    }
+
+    pub(super) fn hold(&self, offset: u64, page: CachedPage) {
+        let (mut content, bytes) = (self.content(), page.bytes.len());
+        if content.pages.insert(offset, page).is_none() && content.need.is_some() {
+            content.bytes += bytes;
+            self.pool.bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Records an error. The next attempt reads the page itself, and reports it.
+    pub(super) fn fail(&self) {
+        self.content().has_failed = true;
+    }
+
+    /// Whether the batch can fetch further pages.
+    pub(super) fn can_grow(&self, max_bytes: usize) -> bool {
+        let content = self.content();
+        !content.has_failed && content.bytes < max_bytes
+    }
+
+    /// Offers the jobs to the threads.
+    pub(super) fn offer(self: &Arc<Self>) {
+        self.pool.push(Arc::downgrade(self));
+    }
+
+    /// Runs the jobs of a checkpoint that no thread has begun, and waits for the others.
+    pub(super) fn finish(&self) {
+        let next = || self.content().jobs.pop_front();
+        while let Some(job) = next() {
+            job(self);
+            self.end_job(None);
+        }
+        drop(self.has_finished.wait_while(self.content(), |_| !self.is_done()));
+    }
+
+    fn end_job(&self, need: Option<Need>) {
+        if self.unfinished.fetch_sub(1, Ordering::AcqRel) > 1 {
+            return;
+        }
+        if need.is_none() {
+            // A waiting thread holds this lock between its check and its sleep.
+            drop(self.content());
+            self.has_finished.notify_one();
+        } else if let Some(wake) = self.pool.on_done.get() {
+            wake();
+        }
+    }
+
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Fetch for Batch {
+    fn start(self: Arc<Self>, need: Need) {
+        self.content().need = Some(need);
+        self.offer();
+    }
+
+    fn is_done(&self) -> bool {
+        self.unfinished.load(Ordering::Acquire) == 0
+    }
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        let (pool, content) = (&self.pool, self.content());
+        pool.batches.fetch_sub(1, Ordering::Relaxed);
+        if content.need.is_none() {
+            return;
+        }
+        pool.bytes.fetch_sub(content.bytes, Ordering::Relaxed);
+        let queue = &mut *pool.queue();
+        if !queue.deferred.is_empty() && (pool.has_room(1) || queue.beyond_limit.strong_count() == 0) {
+            queue.ready.extend(queue.deferred.drain(..));
+            pool.has_work.notify_all();
+        }
+    }
+}
+
+impl fmt::Debug for ReadPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReadPool").field("bytes", &self.bytes).field("batches", &self.batches).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batch").field("unfinished", &self.unfinished).finish_non_exhaustive()
+    }
+}
