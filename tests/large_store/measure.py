@@ -17,6 +17,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import beyond_memory
 from store import GIB, MIB, Member, Request, Store, new_store, partition_of, until
 
 LARGE = 32 << 10
@@ -64,6 +65,17 @@ class Measurements:
                     rate = store.run("bench", "--keys", str(keys), "--secs", "30")["per_second"]
                     filled, first = keys, first or rate
                     report(f"puts with {keys} keys: {rate:.0f}/s, {rate / first:.2f} x")
+
+    def cold(self) -> None:
+        """Gets and puts of 10,000,000 keys, with 256 MiB for each member and the kernel's cache of its files. Needs root and `cc`."""
+        if os.geteuid() != 0:
+            report("the part `cold` is skipped, because only root can limit memory")
+            return
+        with new_store(self.program, self.program, memory_bytes=256 * MIB) as store:
+            store.run("check")
+            keys = int(10_000_000 * self.total_bytes / (8 * GIB))
+            store.send_all(transactions(range(keys)))
+            beyond_memory.measure(store, keys)
 
     def usage(self) -> None:
         """`annulus usage` for 10,000,000 keys of 256 bytes in 20 prefixes, and the first count of a quota."""

@@ -56,6 +56,10 @@ def get_cold_key(member: Member, number: int) -> None:
     member.send("POST /v3/kv/range", {"key": cold_key(number * 7)})
 
 
+def copy_cold_key(member: Member, number: int) -> None:
+    member.send("POST /v3/kv/put", {"key": cold_key(number * 7), "ignore_value": True})
+
+
 class SlowMembers(unittest.TestCase):
     """The faulty member leads a third of the partitions, and the keyspace of the lease."""
 
@@ -300,7 +304,8 @@ class SlowMembers(unittest.TestCase):
             connection.getresponse().read()
         with faults.delayed_calls(self.faulty, "pread64", faults.HUNG_MS, threads=[self.faulty.pid]):
             run_load([self.third], put, 1)
-            run_load([self.third], get_cold_key, 1)
+            # Only an entry of a lane that is not cold waits for its read.
+            run_load([self.third], copy_cold_key, 3)
             until("the connections are closed", lambda: b"closing its connections" in b"".join(self.faulty.log), 20)
             self.assertEqual([connection.sock.recv(1) for connection in idle], [b"", b""])
             self.assertRaisesRegex(RequestError, "ConnectionReset|RemoteDisconnected", self.faulty.send, "GET /readyz")

@@ -55,6 +55,9 @@ pub struct Bench {
     /// Text before the number of each key and lock
     #[arg(long, default_value = "bench/", value_name = "TEXT")]
     pub(crate) prefix: String,
+    /// For put, get and mixed: use some keys much more often than others (Zipf distribution)
+    #[arg(long)]
+    pub(crate) skewed: bool,
     /// Write every key once before measuring
     #[arg(long)]
     pub(crate) fill: bool,

@@ -37,6 +37,17 @@ impl KeysByPartition {
     }
 }
 
+/// Picks a random number below `count`. If `is_skewed`, the frequency of the nth most frequent one is about proportional to 1/n.
+pub(crate) fn one_of(count: u64, is_skewed: bool) -> u64 {
+    /// Frequent keys must not be neighbours, because they would share their pages.
+    const PRIME: u128 = 0x9e37_79b9_7f4a_7c55;
+    if !is_skewed {
+        return rand::rng().random_range(0..count);
+    }
+    let rank = (count as f64 + 1.0).powf(rand::rng().random()) as u128;
+    u64::try_from(rank * PRIME % u128::from(count)).expect("the remainder is below the count")
+}
+
 /// Picks two distinct random numbers below `count`.
 pub(crate) fn two_of(count: u64) -> [u64; 2] {
     let first = rand::rng().random_range(0..count);
@@ -47,6 +58,14 @@ pub(crate) fn two_of(count: u64) -> [u64; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tenth_of_100_skewed_numbers_gets_half_of_the_draws() {
+        let mut counts = [0; 100];
+        (0..100_000).for_each(|_| counts[one_of(100, true) as usize] += 1);
+        counts.sort_unstable();
+        assert!(counts[0] > 0 && (48_000..56_000).contains(&counts[90..].iter().sum::<u32>()), "{counts:?}");
+    }
 
     #[test]
     fn two_of_returns_every_pair_of_distinct_numbers() {

@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use annulus_client::{Client, Error, GetOptions, PutOptions};
 use annulus_command::exit::Failure;
-use rand::RngExt;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::args::Operation;
-use crate::keys::key;
+use crate::keys::{key, one_of};
 use crate::load::{ERROR_BACKOFF, Load, Schedule, runtime};
 use crate::tally::Tally;
 
@@ -51,7 +50,7 @@ impl Load {
         let mut schedule = Schedule::new(&self.arguments, number);
         let mut succeeded = 0;
         while self.should_continue(until) {
-            let key = key(&self.arguments.prefix, rand::rng().random_range(0..self.arguments.keys));
+            let key = key(&self.arguments.prefix, one_of(self.arguments.keys, self.arguments.skewed));
             let put = match self.arguments.op {
                 Operation::Put => true,
                 Operation::Mixed => turn.is_multiple_of(2),

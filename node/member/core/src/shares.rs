@@ -1,7 +1,8 @@
 //! Divides a lane's time, memory and reads fairly between its clients.
 //!
 //! ```text
-//!  lane ─┬─ a keyspace ─┬─ a client ─ its requests, in the order of their arrival
+//!  lane ─┬─ a keyspace ─┬─ a client ─ its new requests, in the order of their arrival
+//!        │              ├─ the same client ─ the further pages of its ranges
 //!        │              └─ another client
 //!        ├─ a client outside keyspaces
 //!        └─ the urgent requests of either
@@ -24,6 +25,8 @@ use crate::time::Instant;
 
 /// Number of shares that the urgent requests of a keyspace or a client get.
 pub const URGENT_WEIGHT: u32 = 8;
+/// The same for the work that a client has begun. Otherwise each page of a range would wait behind all new requests, until it times out.
+const BEGUN_WEIGHT: u32 = 32;
 /// Cost by which urgent requests start ahead of all others.
 const URGENT_LEAD: Duration = Duration::from_millis(1);
 /// A request is rejected after it has waited for this time, or for half of its timeout.
@@ -36,14 +39,22 @@ const FEW: usize = 16;
 const FEW_URGENT: usize = MAX_WAITING / 2;
 /// Minimum time between two searches for expired requests.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
+/// Idle clients keep their queues for up to this time, which saves allocations.
+const IDLE_KEPT: Duration = Duration::from_secs(1);
 
 /// The place of a request in a [`FairQueue`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ticket {
     party: Party,
-    client: Client,
+    sender: Sender,
     since: Instant,
     until: Instant,
+}
+
+/// The new or the begun work of a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Sender {
+    client: Client,
     is_new_work: bool,
 }
 
@@ -58,9 +69,10 @@ struct Party {
 /// Requests that wait for the same resource.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    parties: Turns<Party, Turns<Client, VecDeque<(Ticket, T)>>>,
+    parties: Turns<Party, Turns<Sender, VecDeque<(Ticket, T)>>>,
     len: usize,
     expired_at: Instant,
+    forgotten_at: Instant,
 }
 
 /// One level of the queue.
@@ -72,6 +84,11 @@ struct Turns<K, V> {
     order: BTreeSet<(Duration, K)>,
     /// The highest sum at which a turn has begun. A user that was idle continues from here.
     clock: Duration,
+}
+
+trait User: Ord + Copy {
+    /// Returns the number of its shares.
+    fn weight(self) -> u32;
 }
 
 trait Contents: Default {
@@ -91,7 +108,7 @@ impl Ticket {
         let party = Party { is_urgent, is_keyspace: keyspace.is_some(), name: keyspace.unwrap_or(client) };
         let is_new_work = operation.is_new_work();
         let until = if is_new_work { now + MAX_WAIT.min(deadline.since(now) / 2) } else { deadline };
-        Self { party, client, since: now, until, is_new_work }
+        Self { party, sender: Sender { client, is_new_work }, since: now, until }
     }
 
     /// Ends the wait after this time at the latest.
@@ -102,7 +119,7 @@ impl Ticket {
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self { parties: Turns::default(), len: 0, expired_at: Instant::default() }
+        Self { parties: Turns::default(), len: 0, expired_at: Instant::default(), forgotten_at: Instant::default() }
     }
 }
 
@@ -113,17 +130,17 @@ impl<T> FairQueue<T> {
 
     /// Whether the request may wait. If not, its client has more work than its share serves.
     pub(crate) fn has_room(&self, ticket: Ticket) -> bool {
-        let own = self.parties.users.get(&ticket.party).and_then(|(_, clients)| clients.users.get(&ticket.client));
+        let own = self.parties.users.get(&ticket.party).and_then(|(_, clients)| clients.users.get(&ticket.sender));
         let (len, first) = own.map_or((0, None), |(_, own)| (own.len(), own.front()));
         let is_behind = first.is_some_and(|(first, _)| ticket.since.since(first.since) >= OVERLOADED_AFTER);
         let has_few = len < if ticket.party.is_urgent { FEW_URGENT } else { FEW };
-        !(is_behind && ticket.is_new_work) && self.len < if has_few { 2 * MAX_WAITING } else { MAX_WAITING }
+        !(is_behind && ticket.sender.is_new_work) && self.len < if has_few { 2 * MAX_WAITING } else { MAX_WAITING }
     }
 
     pub(crate) fn push(&mut self, ticket: Ticket, request: T) {
         let lead = if ticket.party.is_urgent { URGENT_LEAD } else { Duration::ZERO };
         let clients = self.parties.enter(ticket.party, lead);
-        clients.enter(ticket.client, Duration::ZERO).push_back((ticket, request));
+        clients.enter(ticket.sender, Duration::ZERO).push_back((ticket, request));
         self.len += 1;
     }
 
@@ -135,16 +152,18 @@ impl<T> FairQueue<T> {
     /// Passes the next request to `serve`, which returns a result and the cost.
     pub(crate) fn serve<U>(&mut self, serve: impl FnOnce(T) -> (U, Duration)) -> Option<U> {
         self.len = self.len.checked_sub(1)?;
-        let (result, _) = self.parties.turn(|party, clients| {
-            let (result, cost) = clients.turn(|_, own| serve(own.pop_front().expect("the client waits").1));
-            (result, if party.is_urgent { cost / URGENT_WEIGHT } else { cost })
-        });
-        Some(result)
+        let serve_first = |own: &mut VecDeque<(Ticket, T)>| serve(own.pop_front().expect("the client waits").1);
+        Some(self.parties.turn(|clients| clients.turn(serve_first)).0)
     }
 
     /// Removes the requests that have waited too long.
     pub(crate) fn take_expired(&mut self, now: Instant) -> Vec<T> {
-        if now.since(self.expired_at) < EXPIRY_INTERVAL {
+        if now.since(self.forgotten_at) >= IDLE_KEPT {
+            self.forgotten_at = now;
+            self.parties.forget_idle();
+            self.parties.edit_waiting(Turns::forget_idle);
+        }
+        if self.is_empty() || now.since(self.expired_at) < EXPIRY_INTERVAL {
             return Vec::new();
         }
         self.expired_at = now;
@@ -158,8 +177,8 @@ impl<T> FairQueue<T> {
 
     fn remove(&mut self, matches: impl Fn(&Ticket, &T) -> bool) -> Vec<T> {
         let (mut removed, matches) = (Vec::new(), |(ticket, request): &(Ticket, T)| matches(ticket, request));
-        self.parties.edit_all(|clients| {
-            clients.edit_all(|own| {
+        self.parties.edit_waiting(|clients| {
+            clients.edit_waiting(|own| {
                 if own.iter().any(matches) {
                     let (found, others): (VecDeque<_>, _) = own.drain(..).partition(matches);
                     removed.extend(found.into_iter().map(|(_, request)| request));
@@ -183,7 +202,7 @@ impl<K, V> Default for Turns<K, V> {
     }
 }
 
-impl<K: Ord + Copy, V: Contents> Turns<K, V> {
+impl<K: User, V: Contents> Turns<K, V> {
     /// Returns the contents of a user, to which the caller must add a request.
     fn enter(&mut self, user: K, lead: Duration) -> &mut V {
         let (used, contents) = self.users.entry(user).or_default();
@@ -198,27 +217,41 @@ impl<K: Ord + Copy, V: Contents> Turns<K, V> {
         self.order.first().map(|(_, user)| &self.users[user].1)
     }
 
-    fn turn<U>(&mut self, serve: impl FnOnce(K, &mut V) -> (U, Duration)) -> (U, Duration) {
+    fn turn<U>(&mut self, serve: impl FnOnce(&mut V) -> (U, Duration)) -> (U, Duration) {
         let (_, user) = self.order.pop_first().expect("a user waits");
         let (used, contents) = self.users.get_mut(&user).expect("each user in the order is known");
-        let (result, cost) = serve(user, contents);
+        let (result, cost) = serve(contents);
         self.clock = self.clock.max(*used);
-        *used += cost;
+        *used += cost / user.weight();
         if !contents.is_empty() {
             self.order.insert((*used, user));
         }
         (result, cost)
     }
 
-    /// Lets `edit` remove requests. Forgets the idle users that are not ahead of one that waits.
-    fn edit_all(&mut self, mut edit: impl FnMut(&mut V)) {
-        self.users.retain(|user, (used, contents)| {
+    /// Lets `edit` remove requests.
+    fn edit_waiting(&mut self, mut edit: impl FnMut(&mut V)) {
+        self.order.retain(|(_, user)| {
+            let (_, contents) = self.users.get_mut(user).expect("each user in the order is known");
             edit(contents);
-            if contents.is_empty() {
-                self.order.remove(&(*used, *user));
-            }
-            !contents.is_empty() || *used > self.clock && !self.order.is_empty()
+            !contents.is_empty()
         });
+    }
+
+    fn forget_idle(&mut self) {
+        self.users.retain(|_, (_, contents)| !contents.is_empty());
+    }
+}
+
+impl User for Party {
+    fn weight(self) -> u32 {
+        if self.is_urgent { URGENT_WEIGHT } else { 1 }
+    }
+}
+
+impl User for Sender {
+    fn weight(self) -> u32 {
+        if self.is_new_work { 1 } else { BEGUN_WEIGHT }
     }
 }
 
@@ -231,5 +264,82 @@ impl<K, V> Contents for Turns<K, V> {
 impl<T> Contents for VecDeque<T> {
     fn is_empty(&self) -> bool {
         Self::is_empty(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::Consistency;
+    use crate::partition::keyspace::{Command, Read};
+
+    const MILLI: Duration = Duration::from_millis(1);
+
+    fn ticket(now_ms: u32, client: u64, request: Request) -> Ticket {
+        let now = Instant(0) + now_ms * MILLI;
+        Ticket::new(now, Client(client), &Operation::Keyspace(request), now + 4000 * MILLI)
+    }
+
+    fn read(keyspace: &str) -> Request {
+        Request::Read(keyspace.parse().unwrap(), Read::Leases { from: 0 }, Consistency::Stale)
+    }
+
+    fn renewal(keyspace: &str) -> Request {
+        Request::Write(keyspace.parse().unwrap(), Command::KeepAlive(Vec::new()))
+    }
+
+    /// Each request is a letter. A capital one costs four times as much.
+    fn serve(queue: &mut FairQueue<char>, count: usize) -> String {
+        let with_cost = |letter: char| (letter, if letter.is_uppercase() { 4 * MILLI } else { MILLI });
+        std::iter::from_fn(|| queue.serve(with_cost)).take(count).collect()
+    }
+
+    #[test]
+    fn the_clients_of_a_keyspace_get_equal_time() {
+        let mut queue = FairQueue::default();
+        (0..100).for_each(|_| queue.push(ticket(0, 1, read("one")), 'A'));
+        serve(&mut queue, 50);
+        (0..100).for_each(|_| queue.push(ticket(0, 2, read("one")), 'b'));
+        assert_eq!(serve(&mut queue, 15), "bbbbAbbbbAbbbbA");
+    }
+
+    #[test]
+    fn a_keyspace_with_many_clients_gets_one_share() {
+        let mut queue = FairQueue::default();
+        (0..100).for_each(|client| queue.push(ticket(0, client, read("one")), 'a'));
+        (0..100).for_each(|_| queue.push(ticket(0, 1, read("two")), 'b'));
+        assert_eq!(serve(&mut queue, 20).matches('b').count(), 10);
+    }
+
+    #[test]
+    fn renewals_go_first_but_starve_no_other_request() {
+        let mut queue = FairQueue::default();
+        (0..100).for_each(|_| queue.push(ticket(0, 1, read("one")), 'a'));
+        (0..100).for_each(|_| queue.push(ticket(0, 1, renewal("one")), 'r'));
+        assert_eq!(serve(&mut queue, 18), "rrrrrrrrarrrrrrrra");
+    }
+
+    #[test]
+    fn only_the_new_work_of_the_client_that_is_behind_is_rejected() {
+        for (count, now_ms) in [(1, 1000), (MAX_WAITING, 0)] {
+            let mut queue = FairQueue::default();
+            (0..count).for_each(|_| queue.push(ticket(0, 1, read("one")), 'a'));
+            let new = [(1, read("one")), (2, read("one")), (1, read("two")), (1, renewal("one"))];
+            assert_eq!(
+                new.map(|(client, request)| queue.has_room(ticket(now_ms, client, request))),
+                [false, true, true, true]
+            );
+        }
+    }
+
+    #[test]
+    fn new_work_expires_at_half_of_its_timeout_and_its_client_is_forgotten() {
+        let mut queue = FairQueue::default();
+        queue.push(ticket(0, 1, read("one")), 'a');
+        queue.push(ticket(0, 1, renewal("one")), 'r');
+        let expired =
+            [1900, 2000, 3900, 4000, 5000].map(|ms| String::from_iter(queue.take_expired(Instant(0) + ms * MILLI)));
+        assert_eq!(expired, ["", "a", "", "r", ""]);
+        assert!(queue.is_empty() && queue.parties.users.is_empty());
     }
 }

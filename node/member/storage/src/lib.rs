@@ -33,6 +33,8 @@ mod direct;
 mod directory;
 mod disk;
 mod error;
+#[cfg(test)]
+mod fetch_tests;
 mod free_pages;
 mod holes;
 mod identity;

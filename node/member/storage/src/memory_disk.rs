@@ -43,6 +43,8 @@ impl Bytes {
 
 #[derive(Debug, Default)]
 pub(super) struct Settings {
+    /// Number of reads so far.
+    pub(super) reads: usize,
     /// This many of the next reads fail like those of a bad sector.
     pub(super) failing_reads: usize,
     /// Maximum length of one file.
@@ -197,6 +199,7 @@ struct MemoryFile {
 
 impl DiskFile for MemoryFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        lock(&self.settings).reads += 1;
         let failing_reads = lock(&self.settings).failing_reads;
         if failing_reads > 0 {
             lock(&self.settings).failing_reads -= 1;

@@ -13,6 +13,13 @@ pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
 
 /// Returns the CRC-32 of a record.
 pub(super) fn checksum(key: &[u8], value: &[u8]) -> u32 {
+    // Three short updates take much longer than a copy.
+    if let Some(joined) = [0; 192].get_mut(..8 + key.len() + value.len()) {
+        joined[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
+        joined[8..][..key.len()].copy_from_slice(key);
+        joined[8 + key.len()..].copy_from_slice(value);
+        return crc32fast::hash(joined);
+    }
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(key);

@@ -114,7 +114,7 @@ pub(super) fn open(
     file.expect_random_reads();
     let file = Arc::new(StoreFile::new(file, shown.clone(), disk, pacing_bypass, cache_bytes));
     let database = Builder::new()
-        .set_cache_size(cache_bytes.min(REDB_CACHE_BYTES))
+        .set_cache_size(REDB_CACHE_BYTES)
         .create_with_backend(Backend(Arc::clone(&file)))
         .map_err(|source| Error::store("open", &shown, source))?;
     Ok((Arc::new(database), file))

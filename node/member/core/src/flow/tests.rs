@@ -233,6 +233,22 @@ fn inputs_wait_for_room_in_the_overlay() {
 }
 
 #[test]
+fn a_request_whose_client_has_disconnected_does_not_reach_the_lane() {
+    let Store { mut lane, mut flow, now, .. } = Store::new();
+    for number in [1, 2] {
+        assert!(flow.enqueue(now, get(Consistency::Stale, now + Duration::from_secs(1), number)).is_none());
+    }
+    flow.cancel(1);
+    let mut decisions = Vec::new();
+    let record = |_: &mut Lane<MemoryState>, admission| {
+        decisions.push(admission);
+        Ok(())
+    };
+    flow.serve(now, &|| now, &mut lane, record).unwrap();
+    assert!(matches!(decisions[..], [Admission::Rejected(1, _), Admission::Request(Incoming { reply_to: 2, .. })]));
+}
+
+#[test]
 fn no_write_waits_for_a_full_wal() {
     let mut store = Store::new();
     store.write(1, GroupId(1), put(PROPOSED));

@@ -32,7 +32,9 @@ impl ColdRequests {
     pub(super) fn end_round(&mut self, now: Instant, round: &mut Round) {
         for request in std::mem::take(&mut round.cold) {
             let ticket = Ticket::new(now, request.caller.client, &request.operation, request.caller.deadline);
-            if request.has_started {
+            if request.caller.deadline <= now {
+                round.reply(request.caller.request, Reply::Refused(Refusal::TimedOut));
+            } else if request.has_started {
                 self.start(request);
             } else if self.queued.has_room(ticket) {
                 self.queued.push(ticket, request);

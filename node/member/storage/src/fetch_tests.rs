@@ -1,0 +1,193 @@
+//! Counts the reads of attempts, fetches and checkpoints in a lane that is larger than its cache.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use annulus_core::fetch::{Attempts, Fetch, Need};
+use annulus_core::map::level::SUPPORTED;
+use annulus_core::state::{Error as StateError, State};
+use bytes::Bytes;
+
+use super::memory_disk::MemoryDisk;
+use super::tests::{all, checkpoint, table};
+use super::*;
+
+const KEYS: usize = 30_000;
+const OPTIONS: Options = Options { cache_bytes: 512 << 10, wal_step_bytes: 1024, wal_spares: 0 };
+
+struct Cold {
+    disk: Arc<MemoryDisk>,
+    lane: OpenedLane,
+}
+
+fn key(number: usize) -> Bytes {
+    format!("key-{number:06}").into()
+}
+
+/// Returns keys in different leaves, in no order.
+fn scattered(count: usize) -> impl Iterator<Item = Bytes> {
+    (0..count).map(|number| key(number * 7919 % 1500 * 20))
+}
+
+impl Cold {
+    fn new(keys: usize, value_bytes: usize) -> Self {
+        let open = |disk: &Arc<MemoryDisk>| open_lane(&(Arc::clone(disk) as Arc<dyn Disk>), 0, None, &OPTIONS).unwrap();
+        let disk = Arc::new(MemoryDisk::default());
+        let mut lane = open(&disk);
+        lane.state.set_format_level(SUPPORTED);
+        (0..keys).for_each(|number| lane.state.put(table(1), key(number), vec![1; value_bytes].into()));
+        checkpoint(&mut lane);
+        let disk = disk.after_kill();
+        Self { lane: open(&disk), disk }
+    }
+
+    fn take_reads(&self) -> usize {
+        std::mem::take(&mut self.disk.settings().reads)
+    }
+
+    fn run_pool(&self) {
+        while self.lane.state.read_pool().waiting() > 0 {
+            self.lane.state.read_pool().run_job(0);
+        }
+    }
+
+    /// Starts the fetch for these keys.
+    fn fetch(&self, keys: impl IntoIterator<Item = Bytes>, need: Need) -> Arc<dyn Fetch> {
+        self.lane.state.begin_attempt(None);
+        keys.into_iter().for_each(|key| self.lane.state.read_ahead(table(1), &key));
+        self.lane.state.end_attempt().inspect(|fetch| Arc::clone(fetch).start(need)).expect("a page is missing")
+    }
+
+    /// Returns the result of a read, and the number of its attempts. No attempt may read from the disk.
+    fn read<T>(&self, read: impl Fn(&LaneState) -> std::result::Result<T, StateError>) -> (T, usize) {
+        let (state, mut fetch) = (&self.lane.state, None);
+        for attempts in 1..1000 {
+            let reads = self.disk.settings().reads;
+            state.begin_attempt(fetch);
+            let result = read(state);
+            fetch = state.end_attempt();
+            assert_eq!(self.disk.settings().reads, reads);
+            match result {
+                Ok(result) => return (result, attempts),
+                Err(_) => fetch.clone().expect("a page is missing").start(Need::Now),
+            }
+            self.run_pool();
+        }
+        panic!("the attempts get no further");
+    }
+
+    fn get(&self, key: &[u8]) -> usize {
+        let (value, attempts) = self.read(|state| state.get(table(1), key));
+        assert!(value.is_some());
+        attempts
+    }
+
+    fn count(&self, limit: usize) -> (usize, usize) {
+        self.read(|state| {
+            let mut count = 0;
+            let visit = &mut |_: &[u8], _: &[u8]| {
+                count += 1;
+                if count < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            };
+            state.range(table(1), b"", None, visit).map(|()| count)
+        })
+    }
+}
+
+#[test]
+fn after_a_scan_a_get_needs_one_read_and_a_busy_key_needs_none() {
+    let cold = Cold::new(KEYS, 256);
+    assert_eq!([cold.get(&key(7)), cold.get(&key(7))], [2, 1]);
+    assert_eq!(cold.count(usize::MAX).0, KEYS);
+    cold.take_reads();
+    assert_eq!(cold.get(&key(7)), 1);
+    assert!(scattered(1000).all(|key| cold.get(&key) <= 2));
+    assert!((950..=1000).contains(&cold.take_reads()));
+}
+
+#[test]
+fn a_range_fetches_more_pages_with_each_attempt() {
+    for (keys, value_bytes) in [(4000, 256), (300, 4000)] {
+        let cold = Cold::new(keys, value_bytes);
+        cold.take_reads();
+        cold.count(1);
+        assert!(cold.take_reads() <= 6, "a short range reads nothing ahead");
+        let (count, attempts) = cold.count(usize::MAX);
+        assert!(count == keys && attempts <= 12, "{count} keys in {attempts} attempts");
+    }
+}
+
+#[test]
+fn the_pieces_of_a_value_are_fetched_together_although_the_cache_is_smaller() {
+    assert!(Cold::new(2, 1 << 20).get(&key(1)) <= 3);
+}
+
+#[test]
+fn a_late_attempt_sees_the_writes_and_checkpoints_since_its_fetch() {
+    let mut cold = Cold::new(1000, 256);
+    let fetch = cold.fetch([key(5)], Need::Now);
+    cold.run_pool();
+    // Later checkpoints reuse the offsets of the fetched pages.
+    for round in 0..8 {
+        cold.lane.state.put(table(1), key(5), key(round));
+        checkpoint(&mut cold.lane);
+        cold.lane.state.begin_attempt(Some(Arc::clone(&fetch)));
+        cold.lane.state.allow_waiting();
+        assert_eq!(cold.lane.state.get(table(1), &key(5)), Ok(Some(key(round))));
+        cold.lane.state.end_attempt();
+    }
+}
+
+#[test]
+fn beyond_the_limit_only_small_fetches_and_one_large_fetch_continue() {
+    let cold = Cold::new(KEYS, 256);
+    cold.count(usize::MAX);
+    cold.lane.state.read_pool().limit(64 << 10);
+    let large = |number: usize| scattered(1000).skip(100 * number).take(100);
+    let mut fetches = Vec::from_iter((0..3).map(|number| cold.fetch(large(number), Need::Now)));
+    cold.run_pool();
+    cold.take_reads();
+    let others = [cold.fetch(large(4).take(1), Need::Now), cold.fetch(large(5), Need::Soon)];
+    cold.run_pool();
+    assert!(others.iter().all(|fetch| fetch.is_done()) && cold.take_reads() == 1);
+    for left in [2, 1, 0] {
+        fetches.retain(|fetch| !fetch.is_done());
+        assert_eq!(fetches.len(), left);
+        cold.run_pool();
+    }
+}
+
+#[test]
+fn a_dropped_fetch_reads_nothing() {
+    let cold = Cold::new(1000, 256);
+    cold.take_reads();
+    drop(cold.fetch([key(5)], Need::Now));
+    cold.run_pool();
+    assert_eq!(cold.take_reads(), 0);
+}
+
+#[test]
+fn a_fetch_reports_a_bad_sector_as_damage() {
+    let cold = Cold::new(1000, 256);
+    cold.disk.settings().failing_reads = 2;
+    let fetch = cold.fetch([key(5)], Need::Now);
+    cold.run_pool();
+    assert!(fetch.is_done() && cold.lane.state.damage(table(1)).is_some());
+}
+
+#[test]
+fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_about_once() {
+    let mut cold = Cold::new(KEYS, 256);
+    let pool = Arc::clone(cold.lane.state.read_pool());
+    std::thread::scope(|scope| {
+        (0..4).for_each(|_| drop(scope.spawn(|| pool.serve(|| {}))));
+        scattered(1500).for_each(|key| cold.lane.state.put(table(1), key, vec![2; 256].into()));
+        let expected = all(&cold.lane.state, table(1));
+        cold.take_reads();
+        checkpoint(&mut cold.lane);
+        let reads = cold.take_reads();
+        assert!(reads <= 3200, "{reads} reads");
+        assert!(all(&cold.lane.state, table(1)) == expected);
+        drop(cold);
+    });
+}
