@@ -379,6 +379,7 @@ impl LaneThreads {
             }
             InboxMessage::Input(input @ Input::Cancel { request, .. }) => {
                 self.flow.cancel(request);
+                self.lane.cancel_fetch(request);
                 self.lane.step(now, input)?;
             }
             InboxMessage::Input(Input::Peer { from, message }) => match self.flow.admit_message(from, message) {

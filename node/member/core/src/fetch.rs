@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! - An attempt that fails has changed nothing.
+//! - An attempt that fails has changed no record and sent no reply, so it can be repeated.
 //! - A fetch returns pages, never a result. The next attempt runs from the start, so it sees the current lease, holds and writes.
 //! - Outside an attempt, a read waits for the disk. So a wrong prediction costs time, and never changes a result.
 
@@ -27,10 +27,12 @@ pub trait Fetch: Any + Debug + Send + Sync {
 /// The purpose of a fetch, which decides what happens while the memory for fetched pages is used up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// A request or a committed entry waits. A large fetch waits for memory.
-    Now,
-    /// An entry will probably need the pages. The fetch ends without them.
-    Soon,
+    /// A large fetch waits for the memory of other requests.
+    Request,
+    /// The next entry of a partition. A large fetch waits for the memory of other entries.
+    Entry,
+    /// The fetch ends without its pages.
+    LaterEntry,
     /// The caller limits the number and the size of such fetches. They continue.
     Background,
 }
@@ -52,7 +54,8 @@ pub(crate) enum Attempted<T> {
 }
 
 impl<T> Attempted<T> {
-    /// Ends an attempt with this result.
+    /// Ends an attempt. An error counts as a miss if pages are missing, because the last attempt finds a real error again.
+    /// A success needs no fetch.
     pub(crate) fn end<E>(source: &dyn Attempts, result: Result<T, E>) -> Result<Self, E> {
         match (result, source.end_attempt()) {
             (Err(_), Some(fetch)) => Ok(Self::Missed(fetch)),

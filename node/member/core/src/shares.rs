@@ -44,7 +44,7 @@ const IDLE_KEPT: Duration = Duration::from_secs(1);
 
 /// The place of a request in a [`FairQueue`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ticket {
+pub(crate) struct Place {
     party: Party,
     sender: Sender,
     since: Instant,
@@ -69,7 +69,7 @@ struct Party {
 /// Requests that wait for the same resource.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    parties: Turns<Party, Turns<Sender, VecDeque<(Ticket, T)>>>,
+    parties: Turns<Party, Turns<Sender, VecDeque<(Place, T)>>>,
     len: usize,
     expired_at: Instant,
     forgotten_at: Instant,
@@ -95,7 +95,7 @@ trait Contents: Default {
     fn is_empty(&self) -> bool;
 }
 
-impl Ticket {
+impl Place {
     pub(crate) fn new(now: Instant, client: Client, operation: &Operation, deadline: Instant) -> Self {
         let client = if planted(Bug::ClientsShareOneQueue) { Client::STORE } else { client };
         let keyspace = match operation {
@@ -129,18 +129,27 @@ impl<T> FairQueue<T> {
     }
 
     /// Whether the request may wait. If not, its client has more work than its share serves.
-    pub(crate) fn has_room(&self, ticket: Ticket) -> bool {
-        let own = self.parties.users.get(&ticket.party).and_then(|(_, clients)| clients.users.get(&ticket.sender));
-        let (len, first) = own.map_or((0, None), |(_, own)| (own.len(), own.front()));
-        let is_behind = first.is_some_and(|(first, _)| ticket.since.since(first.since) >= OVERLOADED_AFTER);
-        let has_few = len < if ticket.party.is_urgent { FEW_URGENT } else { FEW };
-        !(is_behind && ticket.sender.is_new_work) && self.len < if has_few { 2 * MAX_WAITING } else { MAX_WAITING }
+    pub(crate) fn has_room(&self, place: Place) -> bool {
+        let (len, first) = self.own(place).map_or((0, None), |own| (own.len(), own.front()));
+        let is_behind = first.is_some_and(|(first, _)| place.since.since(first.since) >= OVERLOADED_AFTER);
+        let has_few = len < if place.party.is_urgent { FEW_URGENT } else { FEW };
+        !(is_behind && place.sender.is_new_work) && self.len < if has_few { 2 * MAX_WAITING } else { MAX_WAITING }
     }
 
-    pub(crate) fn push(&mut self, ticket: Ticket, request: T) {
-        let lead = if ticket.party.is_urgent { URGENT_LEAD } else { Duration::ZERO };
-        let clients = self.parties.enter(ticket.party, lead);
-        clients.enter(ticket.sender, Duration::ZERO).push_back((ticket, request));
+    /// Whether the client of this request has many others that wait.
+    pub(crate) fn has_many(&self, place: Place) -> bool {
+        self.own(place).is_some_and(|own| own.len() >= FEW)
+    }
+
+    fn own(&self, place: Place) -> Option<&VecDeque<(Place, T)>> {
+        let (_, clients) = self.parties.users.get(&place.party)?;
+        clients.users.get(&place.sender).map(|(_, own)| own)
+    }
+
+    pub(crate) fn push(&mut self, place: Place, request: T) {
+        let lead = if place.party.is_urgent { URGENT_LEAD } else { Duration::ZERO };
+        let clients = self.parties.enter(place.party, lead);
+        clients.enter(place.sender, Duration::ZERO).push_back((place, request));
         self.len += 1;
     }
 
@@ -152,7 +161,7 @@ impl<T> FairQueue<T> {
     /// Passes the next request to `serve`, which returns a result and the cost.
     pub(crate) fn serve<U>(&mut self, serve: impl FnOnce(T) -> (U, Duration)) -> Option<U> {
         self.len = self.len.checked_sub(1)?;
-        let serve_first = |own: &mut VecDeque<(Ticket, T)>| serve(own.pop_front().expect("the client waits").1);
+        let serve_first = |own: &mut VecDeque<(Place, T)>| serve(own.pop_front().expect("the client waits").1);
         Some(self.parties.turn(|clients| clients.turn(serve_first)).0)
     }
 
@@ -167,7 +176,7 @@ impl<T> FairQueue<T> {
             return Vec::new();
         }
         self.expired_at = now;
-        self.remove(|ticket, _| ticket.until <= now)
+        self.remove(|place, _| place.until <= now)
     }
 
     /// Removes the requests that match.
@@ -175,8 +184,8 @@ impl<T> FairQueue<T> {
         self.remove(|_, request| matches(request))
     }
 
-    fn remove(&mut self, matches: impl Fn(&Ticket, &T) -> bool) -> Vec<T> {
-        let (mut removed, matches) = (Vec::new(), |(ticket, request): &(Ticket, T)| matches(ticket, request));
+    fn remove(&mut self, matches: impl Fn(&Place, &T) -> bool) -> Vec<T> {
+        let (mut removed, matches) = (Vec::new(), |(place, request): &(Place, T)| matches(place, request));
         self.parties.edit_waiting(|clients| {
             clients.edit_waiting(|own| {
                 if own.iter().any(matches) {
@@ -275,9 +284,9 @@ mod tests {
 
     const MILLI: Duration = Duration::from_millis(1);
 
-    fn ticket(now_ms: u32, client: u64, request: Request) -> Ticket {
+    fn place(now_ms: u32, client: u64, request: Request) -> Place {
         let now = Instant(0) + now_ms * MILLI;
-        Ticket::new(now, Client(client), &Operation::Keyspace(request), now + 4000 * MILLI)
+        Place::new(now, Client(client), &Operation::Keyspace(request), now + 4000 * MILLI)
     }
 
     fn read(keyspace: &str) -> Request {
@@ -297,25 +306,25 @@ mod tests {
     #[test]
     fn the_clients_of_a_keyspace_get_equal_time() {
         let mut queue = FairQueue::default();
-        (0..100).for_each(|_| queue.push(ticket(0, 1, read("one")), 'A'));
+        (0..100).for_each(|_| queue.push(place(0, 1, read("one")), 'A'));
         serve(&mut queue, 50);
-        (0..100).for_each(|_| queue.push(ticket(0, 2, read("one")), 'b'));
+        (0..100).for_each(|_| queue.push(place(0, 2, read("one")), 'b'));
         assert_eq!(serve(&mut queue, 15), "bbbbAbbbbAbbbbA");
     }
 
     #[test]
     fn a_keyspace_with_many_clients_gets_one_share() {
         let mut queue = FairQueue::default();
-        (0..100).for_each(|client| queue.push(ticket(0, client, read("one")), 'a'));
-        (0..100).for_each(|_| queue.push(ticket(0, 1, read("two")), 'b'));
+        (0..100).for_each(|client| queue.push(place(0, client, read("one")), 'a'));
+        (0..100).for_each(|_| queue.push(place(0, 1, read("two")), 'b'));
         assert_eq!(serve(&mut queue, 20).matches('b').count(), 10);
     }
 
     #[test]
     fn renewals_go_first_but_starve_no_other_request() {
         let mut queue = FairQueue::default();
-        (0..100).for_each(|_| queue.push(ticket(0, 1, read("one")), 'a'));
-        (0..100).for_each(|_| queue.push(ticket(0, 1, renewal("one")), 'r'));
+        (0..100).for_each(|_| queue.push(place(0, 1, read("one")), 'a'));
+        (0..100).for_each(|_| queue.push(place(0, 1, renewal("one")), 'r'));
         assert_eq!(serve(&mut queue, 18), "rrrrrrrrarrrrrrrra");
     }
 
@@ -323,10 +332,10 @@ mod tests {
     fn only_the_new_work_of_the_client_that_is_behind_is_rejected() {
         for (count, now_ms) in [(1, 1000), (MAX_WAITING, 0)] {
             let mut queue = FairQueue::default();
-            (0..count).for_each(|_| queue.push(ticket(0, 1, read("one")), 'a'));
+            (0..count).for_each(|_| queue.push(place(0, 1, read("one")), 'a'));
             let new = [(1, read("one")), (2, read("one")), (1, read("two")), (1, renewal("one"))];
             assert_eq!(
-                new.map(|(client, request)| queue.has_room(ticket(now_ms, client, request))),
+                new.map(|(client, request)| queue.has_room(place(now_ms, client, request))),
                 [false, true, true, true]
             );
         }
@@ -335,8 +344,8 @@ mod tests {
     #[test]
     fn new_work_expires_at_half_of_its_timeout_and_its_client_is_forgotten() {
         let mut queue = FairQueue::default();
-        queue.push(ticket(0, 1, read("one")), 'a');
-        queue.push(ticket(0, 1, renewal("one")), 'r');
+        queue.push(place(0, 1, read("one")), 'a');
+        queue.push(place(0, 1, renewal("one")), 'r');
         let expired =
             [1900, 2000, 3900, 4000, 5000].map(|ms| String::from_iter(queue.take_expired(Instant(0) + ms * MILLI)));
         assert_eq!(expired, ["", "a", "", "r", ""]);

@@ -14,7 +14,7 @@ use super::read_pool::{Batch, Job, ReadPool};
 
 /// An attempt collects no further pages from this size.
 const MAX_MISSING_BYTES: u64 = 1 << 20;
-/// One piece of work may hold this much, or the limit of the pool if that is more. It waits for further pages.
+/// One piece of work may hold this much, or the limit of the pool if that is more. For further pages, its round waits for the disk.
 const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// The way in which one reader gets the pages that are not in the cache. Between attempts, it waits for them.

@@ -69,7 +69,7 @@ impl Cold {
             assert_eq!(self.disk.settings().reads, reads);
             match result {
                 Ok(result) => return (result, attempts),
-                Err(_) => fetch.clone().expect("a page is missing").start(Need::Now),
+                Err(_) => fetch.clone().expect("a page is missing").start(Need::Request),
             }
             self.run_pool();
         }
@@ -125,7 +125,7 @@ fn the_pieces_of_a_value_are_fetched_together_although_the_cache_is_smaller() {
 #[test]
 fn a_late_attempt_sees_the_writes_and_checkpoints_since_its_fetch() {
     let mut cold = Cold::new(1000, 256);
-    let fetch = cold.fetch([key(5)], Need::Now);
+    let fetch = cold.fetch([key(5)], Need::Request);
     cold.run_pool();
     // Later checkpoints reuse the offsets of the fetched pages.
     for round in 0..8 {
@@ -139,17 +139,22 @@ fn a_late_attempt_sees_the_writes_and_checkpoints_since_its_fetch() {
 }
 
 #[test]
-fn beyond_the_limit_only_small_fetches_and_one_large_fetch_continue() {
+fn beyond_the_limit_only_small_fetches_and_one_large_fetch_of_each_kind_continue() {
     let cold = Cold::new(KEYS, 256);
     cold.count(usize::MAX);
     cold.lane.state.read_pool().limit(64 << 10);
     let large = |number: usize| scattered(1000).skip(100 * number).take(100);
-    let mut fetches = Vec::from_iter((0..3).map(|number| cold.fetch(large(number), Need::Now)));
+    let mut fetches = Vec::from_iter((0..3).map(|number| cold.fetch(large(number), Need::Request)));
     cold.run_pool();
     cold.take_reads();
-    let others = [cold.fetch(large(4).take(1), Need::Now), cold.fetch(large(5), Need::Soon)];
+    let others = [
+        cold.fetch(large(4).take(1), Need::Request),
+        cold.fetch(large(5), Need::LaterEntry),
+        cold.fetch(large(6), Need::Entry),
+    ];
     cold.run_pool();
-    assert!(others.iter().all(|fetch| fetch.is_done()) && cold.take_reads() == 1);
+    assert!(others.iter().all(|fetch| fetch.is_done()));
+    assert!((101..=110).contains(&cold.take_reads()), "a later entry gets only the pages that have room");
     for left in [2, 1, 0] {
         fetches.retain(|fetch| !fetch.is_done());
         assert_eq!(fetches.len(), left);
@@ -161,7 +166,7 @@ fn beyond_the_limit_only_small_fetches_and_one_large_fetch_continue() {
 fn a_dropped_fetch_reads_nothing() {
     let cold = Cold::new(1000, 256);
     cold.take_reads();
-    drop(cold.fetch([key(5)], Need::Now));
+    drop(cold.fetch([key(5)], Need::Request));
     cold.run_pool();
     assert_eq!(cold.take_reads(), 0);
 }
@@ -170,7 +175,7 @@ fn a_dropped_fetch_reads_nothing() {
 fn a_fetch_reports_a_bad_sector_as_damage() {
     let cold = Cold::new(1000, 256);
     cold.disk.settings().failing_reads = 2;
-    let fetch = cold.fetch([key(5)], Need::Now);
+    let fetch = cold.fetch([key(5)], Need::Request);
     cold.run_pool();
     assert!(fetch.is_done() && cold.lane.state.damage(table(1)).is_some());
 }

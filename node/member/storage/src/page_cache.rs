@@ -43,7 +43,7 @@ struct Shard {
     slots: HashTable<Slot>,
     /// Indexed by [`Class`].
     queues: [Queue; 3],
-    last_ticket: u64,
+    last_stamp: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ enum Class {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Offsets and tickets. Those of removed pages stay for a while.
+    /// Offsets and stamps. Those of removed pages stay for a while.
     order: VecDeque<(u64, u64)>,
     bytes: usize,
 }
@@ -65,7 +65,7 @@ struct Slot {
     offset: u64,
     page: CachedPage,
     class: Class,
-    ticket: u64,
+    stamp: u64,
     is_used: bool,
 }
 
@@ -122,20 +122,19 @@ impl PageCache {
 
 impl Shard {
     fn push(&mut self, offset: u64, page: CachedPage, class: Class) {
-        self.last_ticket += 1;
-        let (ticket, queue, slots) = (self.last_ticket, &mut self.queues[class as usize], &mut self.slots);
+        self.last_stamp += 1;
+        let (stamp, queue, slots) = (self.last_stamp, &mut self.queues[class as usize], &mut self.slots);
         if queue.order.len() > 2 * slots.len() {
-            queue.order.retain(|(offset, ticket)| slots.find(hash(*offset), |slot| slot.ticket == *ticket).is_some());
+            queue.order.retain(|(offset, stamp)| slots.find(hash(*offset), |slot| slot.stamp == *stamp).is_some());
         }
         queue.bytes += page.bytes.len();
-        queue.order.push_back((offset, ticket));
-        slots.insert_unique(hash(offset), Slot { offset, page, class, ticket, is_used: false }, |slot| {
-            hash(slot.offset)
-        });
+        queue.order.push_back((offset, stamp));
+        slots
+            .insert_unique(hash(offset), Slot { offset, page, class, stamp, is_used: false }, |slot| hash(slot.offset));
     }
 
-    fn remove(&mut self, offset: u64, ticket: Option<u64>) -> Option<Slot> {
-        let matches = |slot: &Slot| slot.offset == offset && ticket.is_none_or(|ticket| ticket == slot.ticket);
+    fn remove(&mut self, offset: u64, stamp: Option<u64>) -> Option<Slot> {
+        let matches = |slot: &Slot| slot.offset == offset && stamp.is_none_or(|stamp| stamp == slot.stamp);
         let (slot, _) = self.slots.find_entry(hash(offset), matches).ok()?.remove();
         self.queues[slot.class as usize].bytes -= slot.page.bytes.len();
         Some(slot)
@@ -145,8 +144,8 @@ impl Shard {
         while self.queues.iter().map(|queue| queue.bytes).sum::<usize>() > max_bytes {
             let is_long = |class: &Class| self.queues[*class as usize].bytes > max_bytes / LEAF_DIVISOR;
             let class = [Class::New, Class::Reused].into_iter().find(is_long).unwrap_or(Class::Branch);
-            let (offset, ticket) = self.queues[class as usize].order.pop_front().expect("the queue has bytes");
-            if let Some(slot) = self.remove(offset, Some(ticket)).filter(|slot| slot.is_used) {
+            let (offset, stamp) = self.queues[class as usize].order.pop_front().expect("the queue has bytes");
+            if let Some(slot) = self.remove(offset, Some(stamp)).filter(|slot| slot.is_used) {
                 self.push(offset, slot.page, if class == Class::New { Class::Reused } else { class });
             }
         }

@@ -9,7 +9,7 @@
 //! # Invariants
 //!
 //! - A batch keeps its pages, whatever the cache does. So each attempt gets further than the one before.
-//! - Beyond the limit, only small batches and one other batch continue. That one waits for no other batch.
+//! - Requests and entries each have a limit. Beyond it, only small batches and one other batch continue. That one waits for no other batch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -22,7 +22,7 @@ use super::page_cache::CachedPage;
 
 /// A batch may hold this much, whatever the others hold. It is enough for one small record.
 const SMALL_BYTES: usize = 16 << 10;
-/// No entry is read ahead while this number of batches exists.
+/// No later entry is read ahead while entries have this number of batches.
 const MAX_BATCHES_AHEAD: usize = 512;
 
 /// Reads one page or the path to one leaf, and adds the pages to the batch.
@@ -33,7 +33,9 @@ pub struct ReadPool {
     queue: Mutex<Queue>,
     has_work: Condvar,
     max_bytes: AtomicUsize,
-    bytes: AtomicUsize,
+    /// Indexed by [`Account`], like the lists of the queue.
+    bytes: [AtomicUsize; 2],
+    entry_batches: AtomicUsize,
     batches: AtomicUsize,
     blocking_reads: AtomicU64,
     on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -42,8 +44,8 @@ pub struct ReadPool {
 #[derive(Default)]
 struct Queue {
     ready: VecDeque<Weak<Batch>>,
-    deferred: Vec<Weak<Batch>>,
-    beyond_limit: Weak<Batch>,
+    deferred: [Vec<Weak<Batch>>; 2],
+    beyond_limit: [Weak<Batch>; 2],
     idle_threads: usize,
     is_closed: bool,
 }
@@ -61,10 +63,26 @@ struct Content {
     jobs: VecDeque<Job>,
     pages: BTreeMap<u64, CachedPage>,
     bytes: usize,
-    /// `None` for a checkpoint.
+    /// `None` until a lane has started the batch. Those of a checkpoint never have one.
     need: Option<Need>,
     attempts: usize,
     has_failed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Account {
+    Requests,
+    Entries,
+}
+
+impl Content {
+    fn account(&self) -> Option<Account> {
+        match self.need? {
+            Need::Request => Some(Account::Requests),
+            Need::Entry | Need::LaterEntry => Some(Account::Entries),
+            Need::Background => None,
+        }
+    }
 }
 
 impl Default for ReadPool {
@@ -73,7 +91,8 @@ impl Default for ReadPool {
             queue: Mutex::default(),
             has_work: Condvar::new(),
             max_bytes: AtomicUsize::new(4 << 20),
-            bytes: AtomicUsize::new(0),
+            bytes: Default::default(),
+            entry_batches: AtomicUsize::new(0),
             batches: AtomicUsize::new(0),
             blocking_reads: AtomicU64::new(0),
             on_done: OnceLock::new(),
@@ -82,7 +101,7 @@ impl Default for ReadPool {
 }
 
 impl ReadPool {
-    /// Sets the memory for the pages that all batches hold.
+    /// Sets the memory for the pages that requests hold. Entries get the same.
     pub fn limit(&self, bytes: usize) {
         self.max_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -136,7 +155,7 @@ impl ReadPool {
 
     /// Whether there is room for pages that no work needs yet.
     pub(super) fn may_read_ahead(&self) -> bool {
-        self.has_room(2) && self.batches.load(Ordering::Relaxed) < MAX_BATCHES_AHEAD
+        self.has_room(Account::Entries, 2) && self.entry_batches.load(Ordering::Relaxed) < MAX_BATCHES_AHEAD
     }
 
     pub(super) fn max_bytes(&self) -> usize {
@@ -144,8 +163,8 @@ impl ReadPool {
     }
 
     /// Whether the batches hold less than the limit, divided by `divisor`.
-    fn has_room(&self, divisor: usize) -> bool {
-        self.bytes.load(Ordering::Relaxed) < self.max_bytes() / divisor
+    fn has_room(&self, account: Account, divisor: usize) -> bool {
+        self.bytes[account as usize].load(Ordering::Relaxed) < self.max_bytes() / divisor
     }
 
     /// The drop of a batch locks the queue, so this function upgrades the reference without that lock.
@@ -153,7 +172,10 @@ impl ReadPool {
         let Some(batch) = weak.upgrade() else { return };
         let mut content = batch.content();
         let (need, is_small) = (content.need, content.bytes < SMALL_BYTES && content.jobs.len() <= 2);
-        if need == Some(Need::Now) && !is_small && self.defers(weak) {
+        if need != Some(Need::LaterEntry)
+            && !is_small
+            && content.account().is_some_and(|account| self.defers(account, weak))
+        {
             return;
         }
         let (Some(job), has_more) = (content.jobs.pop_front(), !content.jobs.is_empty()) else { return };
@@ -161,22 +183,22 @@ impl ReadPool {
         if has_more {
             self.push(weak.clone());
         }
-        if need != Some(Need::Soon) || self.has_room(2) {
+        if need != Some(Need::LaterEntry) || self.has_room(Account::Entries, 2) {
             job(&batch);
         }
         batch.end_job(need);
     }
 
-    fn defers(&self, batch: &Weak<Batch>) -> bool {
+    fn defers(&self, account: Account, batch: &Weak<Batch>) -> bool {
         let mut queue = self.queue();
-        if self.has_room(1) {
+        if self.has_room(account, 1) {
             return false;
         }
-        if queue.beyond_limit.strong_count() == 0 {
-            queue.beyond_limit = batch.clone();
+        if queue.beyond_limit[account as usize].strong_count() == 0 {
+            queue.beyond_limit[account as usize] = batch.clone();
         }
-        let waits = !queue.beyond_limit.ptr_eq(batch);
-        queue.deferred.extend(waits.then(|| batch.clone()));
+        let waits = !queue.beyond_limit[account as usize].ptr_eq(batch);
+        queue.deferred[account as usize].extend(waits.then(|| batch.clone()));
         waits
     }
 
@@ -229,9 +251,11 @@ impl Batch {
 
     pub(super) fn hold(&self, offset: u64, page: CachedPage) {
         let (mut content, bytes) = (self.content(), page.bytes.len());
-        if content.pages.insert(offset, page).is_none() && content.need.is_some() {
+        if content.pages.insert(offset, page).is_none()
+            && let Some(account) = content.account()
+        {
             content.bytes += bytes;
-            self.pool.bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.pool.bytes[account as usize].fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
@@ -281,7 +305,11 @@ impl Batch {
 
 impl Fetch for Batch {
     fn start(self: Arc<Self>, need: Need) {
-        self.content().need = Some(need);
+        let mut content = self.content();
+        if content.need.replace(need).is_none() && content.account() == Some(Account::Entries) {
+            self.pool.entry_batches.fetch_add(1, Ordering::Relaxed);
+        }
+        drop(content);
         self.offer();
     }
 
@@ -294,13 +322,14 @@ impl Drop for Batch {
     fn drop(&mut self) {
         let (pool, content) = (&self.pool, self.content());
         pool.batches.fetch_sub(1, Ordering::Relaxed);
-        if content.need.is_none() {
-            return;
-        }
-        pool.bytes.fetch_sub(content.bytes, Ordering::Relaxed);
+        let Some(account) = content.account() else { return };
+        pool.entry_batches.fetch_sub(usize::from(account == Account::Entries), Ordering::Relaxed);
+        pool.bytes[account as usize].fetch_sub(content.bytes, Ordering::Relaxed);
         let queue = &mut *pool.queue();
-        if !queue.deferred.is_empty() && (pool.has_room(1) || queue.beyond_limit.strong_count() == 0) {
-            queue.ready.extend(queue.deferred.drain(..));
+        if !queue.deferred[account as usize].is_empty()
+            && (pool.has_room(account, 1) || queue.beyond_limit[account as usize].strong_count() == 0)
+        {
+            queue.ready.extend(queue.deferred[account as usize].drain(..));
             pool.has_work.notify_all();
         }
     }

@@ -250,6 +250,9 @@ impl StoreFile {
 
     /// Writes and syncs another file. A sync of this one could hide a failure from redb.
     fn probe(&self) -> io::Result<()> {
+        // All threads and lanes use the same file.
+        static RUNNING: Mutex<()> = Mutex::new(());
+        let _running = RUNNING.lock();
         let file = self.disk.create(PROBE)?;
         file.write_at(0, &[0])?;
         file.sync_data()?;

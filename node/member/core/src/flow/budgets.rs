@@ -19,7 +19,7 @@ pub struct Budgets {
     pub snapshot_chunks: usize,
     /// Large values that the lane has read, until they are sent.
     pub read_values: usize,
-    /// Pages that were fetched, until their request or entry has read them.
+    /// Pages that were fetched, until their requests have read them. Entries have the same again.
     pub fetched_pages: usize,
     /// A checkpoint is due when the WAL has grown by this much. A restart reads the WAL into memory.
     pub segment: usize,
@@ -37,7 +37,7 @@ impl Budgets {
             unapplied: 4 * proposed,
             undurable: 2 * proposed,
             snapshot_chunks: proposed,
-            read_values: 7 * proposed,
+            read_values: 6 * proposed,
             fetched_pages: proposed,
             segment,
             log_slack: log.needed_bytes / 4,

@@ -24,7 +24,7 @@
 //! A rejected write is sent again, and a dropped append makes its leader send all later ones again. With large values, these transfers
 //! would take the CPU time that the checkpoint needs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ use crate::lane::{Client, Lane, Operation, Refusal};
 use crate::message::PeerMessage;
 use crate::partition::keyspace;
 use crate::replica::Replica;
-use crate::shares::{FairQueue, Ticket};
+use crate::shares::{FairQueue, Place};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -59,8 +59,8 @@ pub struct Incoming<R> {
 }
 
 impl<R> Incoming<R> {
-    pub(super) fn ticket(&self, now: Instant) -> Ticket {
-        Ticket::new(now, self.client, &self.operation, self.deadline)
+    pub(super) fn place(&self, now: Instant) -> Place {
+        Place::new(now, self.client, &self.operation, self.deadline)
     }
 }
 
@@ -80,7 +80,8 @@ pub(super) struct Intake<R> {
     budgets: Budgets,
     overlay_max_bytes: usize,
     queued: Arc<Queued>,
-    writes: FairQueue<WaitingWrite<R>>,
+    /// A group that is behind has its own queue, so that it delays no other one. No queue is empty.
+    writes: BTreeMap<Option<GroupId>, FairQueue<WaitingWrite<R>>>,
     appends: VecDeque<WaitingAppend>,
     /// Upper bound on the unapplied entries of the groups led here.
     proposed_bytes: usize,
@@ -116,7 +117,7 @@ impl<R: Copy> Intake<R> {
             budgets,
             overlay_max_bytes,
             queued,
-            writes: FairQueue::default(),
+            writes: BTreeMap::new(),
             appends: VecDeque::new(),
             proposed_bytes: 0,
             unapplied_bytes: 0,
@@ -137,7 +138,12 @@ impl<R: Copy> Intake<R> {
 
     /// Returns the size of the inputs that wait.
     pub(super) fn waiting_bytes(&self) -> usize {
-        self.writes.iter().map(|write| write.bytes).chain(self.appends.iter().map(|append| append.bytes)).sum()
+        self.writes
+            .values()
+            .flat_map(FairQueue::iter)
+            .map(|write| write.bytes)
+            .chain(self.appends.iter().map(|append| append.bytes))
+            .sum()
     }
 
     pub(super) fn undurable_rounds(&self) -> usize {
@@ -155,13 +161,14 @@ impl<R: Copy> Intake<R> {
         let waits_for_time =
             || lane.replica(request.group).is_some_and(|replica| is_behind(replica, &request.operation));
         if let Some(bytes) = payload::of_write(&request.operation).or_else(|| waits_for_time().then_some(0)) {
-            if !self.has_room_for_write(&request, bytes, self.writes.is_empty(), lane, disk) {
-                let ticket = request.ticket(now).within(MAX_WAIT);
-                if !self.writes.has_room(ticket) {
+            if !self.has_room_for_write(&request, bytes, !self.writes.contains_key(&None), lane, disk) {
+                let place = request.place(now).within(MAX_WAIT);
+                let queue = self.writes.entry(waits_for_time().then_some(request.group)).or_default();
+                if !queue.has_room(place) || self.queued.has_many_writes() && queue.has_many(place) {
                     self.queued.remove_writes(bytes);
                     return Some(Admission::Rejected(request.reply_to, Refusal::Busy));
                 }
-                self.writes.push(ticket, WaitingWrite { request, bytes });
+                queue.push(place, WaitingWrite { request, bytes });
                 return None;
             }
             self.count_write(bytes);
@@ -188,11 +195,12 @@ impl<R: Copy> Intake<R> {
 
     /// Removes the next waiting input that has room now.
     pub(super) fn release(&mut self, lane: &Lane<impl State>, disk: DiskLoad) -> Option<Admission<R>> {
-        if self.has_room_for_first_write(lane, disk) {
-            let write = self.writes.serve(|write| {
+        if let Some(queue) = self.queue_with_room(lane, disk) {
+            let write = self.writes.get_mut(&queue)?.serve(|write| {
                 let cost = payload::later_cost(&write.request.operation);
                 (write, cost)
             })?;
+            self.writes.retain(|_, queue| !queue.is_empty());
             self.count_write(write.bytes);
             return Some(Admission::Request(write.request));
         }
@@ -206,17 +214,33 @@ impl<R: Copy> Intake<R> {
 
     /// Whether [`Self::release`] would return an input.
     pub(super) fn can_release(&self, lane: &Lane<impl State>, disk: DiskLoad) -> bool {
-        self.has_room_for_first_write(lane, disk) || self.has_room_for_first_append(disk)
+        self.queue_with_room(lane, disk).is_some() || self.has_room_for_first_append(disk)
     }
 
     /// Removes the writes that have waited too long, and returns their rejections.
     pub(super) fn take_expired(&mut self, now: Instant) -> Vec<Admission<R>> {
-        let expired = self.writes.take_expired(now).into_iter().inspect(|write| self.queued.remove_writes(write.bytes));
-        expired.map(|write| Admission::Rejected(write.request.reply_to, Refusal::Busy)).collect()
+        self.reject(|queue| queue.take_expired(now))
     }
 
-    fn has_room_for_first_write(&self, lane: &Lane<impl State>, disk: DiskLoad) -> bool {
-        self.writes.first().is_some_and(|write| self.has_room_for_write(&write.request, write.bytes, true, lane, disk))
+    /// Removes the writes whose clients have disconnected, and returns their rejections.
+    pub(super) fn take_cancelled(&mut self, is_cancelled: impl Fn(&Incoming<R>) -> bool) -> Vec<Admission<R>> {
+        self.reject(|queue| queue.take_if(|write| is_cancelled(&write.request)))
+    }
+
+    fn reject(
+        &mut self,
+        take: impl FnMut(&mut FairQueue<WaitingWrite<R>>) -> Vec<WaitingWrite<R>>,
+    ) -> Vec<Admission<R>> {
+        let taken = self.writes.values_mut().flat_map(take).inspect(|write| self.queued.remove_writes(write.bytes));
+        let rejections = taken.map(|write| Admission::Rejected(write.request.reply_to, Refusal::Busy)).collect();
+        self.writes.retain(|_, queue| !queue.is_empty());
+        rejections
+    }
+
+    /// Returns the key of a queue whose next write has room.
+    fn queue_with_room(&self, lane: &Lane<impl State>, disk: DiskLoad) -> Option<Option<GroupId>> {
+        let has_room = |write: &WaitingWrite<R>| self.has_room_for_write(&write.request, write.bytes, true, lane, disk);
+        self.writes.iter().find(|(_, queue)| queue.first().is_some_and(has_room)).map(|(key, _)| *key)
     }
 
     fn has_room_for_first_append(&self, disk: DiskLoad) -> bool {
@@ -236,11 +260,7 @@ impl<R: Copy> Intake<R> {
         let Some(replica) = lane.replica(request.group).filter(|replica| replica.leads() && !disk.is_full) else {
             return true;
         };
-        if disk.pauses_writes
-            || replica.is_out_of_time()
-            || is_behind(replica, &request.operation)
-            || self.waits_for_checkpoint(disk)
-        {
+        if disk.pauses_writes || is_behind(replica, &request.operation) || self.waits_for_checkpoint(disk) {
             return false;
         }
         let Budgets { proposed, unapplied, .. } = self.budgets;
@@ -319,10 +339,12 @@ impl<R: Copy> Intake<R> {
     }
 }
 
-/// Whether a transaction of a keyspace must wait until the replica has applied earlier ones.
+/// Whether a request must wait until the replica has applied earlier entries.
 fn is_behind(replica: &Replica, operation: &Operation) -> bool {
-    let Operation::Keyspace(keyspace::Request::Write(_, command @ keyspace::Command::Txn(_))) = operation else {
-        return false;
-    };
-    replica.is_out_of_time() || replica.has_many_ranges() && command.reads_ranges()
+    match operation {
+        Operation::Keyspace(keyspace::Request::Write(_, command @ keyspace::Command::Txn(_))) => {
+            replica.is_out_of_time() || replica.has_many_ranges() && command.reads_ranges()
+        }
+        _ => replica.is_out_of_time() && payload::of_write(operation).is_some(),
+    }
 }

@@ -152,15 +152,15 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
 
     /// Lets a new request wait for its turn. Returns its rejection if its client has too many others.
     pub fn enqueue(&mut self, now: Instant, request: Incoming<R>) -> Option<Admission<R>> {
-        let ticket = request.ticket(now);
-        if !self.requests.has_room(ticket) {
+        let place = request.place(now);
+        if !self.requests.has_room(place) {
             return Some(self.reject(&request, Refusal::Busy));
         }
-        self.requests.push(ticket, request);
+        self.requests.push(place, request);
         None
     }
 
-    /// Drops a request whose client has disconnected, if it still waits for its turn.
+    /// Drops a request whose client has disconnected, if it has not reached the lane.
     pub fn cancel(&mut self, reply_to: R) {
         self.cancelled.insert(reply_to);
     }
@@ -175,7 +175,9 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
     ) -> Result<u64, Error> {
         if !self.cancelled.is_empty() {
             let cancelled = std::mem::take(&mut self.cancelled);
-            for request in self.requests.take_if(|request| cancelled.contains(&request.reply_to)) {
+            let is_cancelled = |request: &Incoming<R>| cancelled.contains(&request.reply_to);
+            self.intake.take_cancelled(is_cancelled).into_iter().try_for_each(|rejection| execute(lane, rejection))?;
+            for request in self.requests.take_if(is_cancelled) {
                 execute(lane, self.reject(&request, Refusal::TimedOut))?;
             }
         }

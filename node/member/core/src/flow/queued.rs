@@ -97,6 +97,11 @@ impl Queued {
         self.appends.remove(bytes);
     }
 
+    /// Whether writes use the room that only small ones may use.
+    pub(super) fn has_many_writes(&self) -> bool {
+        self.writes.used.load(Ordering::Relaxed) > self.writes.limit
+    }
+
     /// Returns the size of all counted writes and appends.
     pub(super) fn input_bytes(&self) -> usize {
         self.writes.used.load(Ordering::Relaxed) + self.appends.used.load(Ordering::Relaxed)

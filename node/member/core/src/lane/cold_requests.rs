@@ -5,14 +5,17 @@
 //!                                                ▲──── further pages ──┘
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use annulus_types::id::RequestId;
 
 use crate::bugs::tunable;
 use crate::fetch::Need;
 use crate::replica::{ColdRequest, Round};
 use crate::request::{Refusal, Reply};
-use crate::shares::{FairQueue, Ticket};
+use crate::shares::{FairQueue, Place};
 use crate::time::Instant;
 
 /// Maximum number of requests whose fetch has started.
@@ -25,22 +28,28 @@ const OTHER_COST: Duration = Duration::from_micros(1600);
 pub(super) struct ColdRequests {
     queued: FairQueue<ColdRequest>,
     running: Vec<ColdRequest>,
+    /// The requests whose clients have disconnected in this round.
+    pub(super) cancelled: BTreeSet<RequestId>,
 }
 
 impl ColdRequests {
     /// Takes the requests that the round has set aside, and starts the next fetches.
     pub(super) fn end_round(&mut self, now: Instant, round: &mut Round) {
         for request in std::mem::take(&mut round.cold) {
-            let ticket = Ticket::new(now, request.caller.client, &request.operation, request.caller.deadline);
+            let place = Place::new(now, request.caller.client, &request.operation, request.caller.deadline);
             if request.caller.deadline <= now {
                 round.reply(request.caller.request, Reply::Refused(Refusal::TimedOut));
             } else if request.has_started {
                 self.start(request);
-            } else if self.queued.has_room(ticket) {
-                self.queued.push(ticket, request);
+            } else if self.queued.has_room(place) {
+                self.queued.push(place, request);
             } else {
                 round.reply(request.caller.request, Reply::Refused(Refusal::Busy));
             }
+        }
+        if !self.cancelled.is_empty() {
+            let cancelled = std::mem::take(&mut self.cancelled);
+            self.reject(round, Refusal::TimedOut, |request| cancelled.contains(&request.caller.request));
         }
         let with_cost = |request: ColdRequest| {
             let cost = if request.operation.is_get() { GET_COST } else { OTHER_COST };
@@ -54,7 +63,7 @@ impl ColdRequests {
     }
 
     fn start(&mut self, request: ColdRequest) {
-        Arc::clone(&request.fetch).start(Need::Now);
+        Arc::clone(&request.fetch).start(Need::Request);
         self.running.push(request);
     }
 
@@ -77,10 +86,10 @@ impl ColdRequests {
         }
     }
 
-    /// Sends the requests that match to another member.
-    pub(super) fn redirect(&mut self, round: &mut Round, matches: impl Fn(&ColdRequest) -> bool) {
+    /// Rejects the requests that match.
+    pub(super) fn reject(&mut self, round: &mut Round, refusal: Refusal, matches: impl Fn(&ColdRequest) -> bool) {
         for request in self.running.extract_if(.., |request| matches(request)).chain(self.queued.take_if(&matches)) {
-            round.reply(request.caller.request, Reply::Refused(Refusal::NotLeader { leader: None }));
+            round.reply(request.caller.request, Reply::Refused(refusal));
         }
     }
 }

@@ -466,7 +466,9 @@ impl<S: State> Lane<S> {
         self.cold.expire(now, &mut self.round);
         if self.rank() == Rank::Hung {
             let (ranking, member) = (&self.ranking, self.settings.member);
-            self.cold.redirect(&mut self.round, |request| ranking.of_replica(member, request.group) == Rank::Hung);
+            self.cold.reject(&mut self.round, Refusal::NotLeader { leader: None }, |request| {
+                ranking.of_replica(member, request.group) == Rank::Hung
+            });
         }
         let every = report_ticks(&self.settings);
         if self.ticks / every != (first - 1) / every {

@@ -11,6 +11,7 @@ use annulus_types::id::GroupId;
 use crate::lane::{Lane, Mode, configuration_of};
 use crate::recovery::{GroupCopy, Plan};
 use crate::replica::{Error, GroupWrite, Life, Rebased, Recovering, Replica};
+use crate::request::Refusal;
 use crate::state::State;
 use crate::time::Instant;
 
@@ -25,7 +26,7 @@ impl<S: State> Lane<S> {
     /// Stops all replicas. A member that was paused calls this after a restart, instead of [`Lane::adopt`]. Then take the output.
     pub fn pause(&mut self) {
         self.mode = Mode::Paused;
-        self.cold.redirect(&mut self.round, |_| true);
+        self.cold.reject(&mut self.round, Refusal::NotLeader { leader: None }, |_| true);
         for replica in self.replicas.iter_mut().flatten() {
             self.waiting_chunks.forget(replica.group());
             replica.pause(&mut self.round);

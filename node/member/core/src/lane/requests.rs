@@ -1,6 +1,6 @@
 //! Passes each request to its replica, and again after the fetch of its missing pages.
 
-use annulus_types::id::GroupId;
+use annulus_types::id::{GroupId, RequestId};
 
 use crate::changes;
 use crate::fetch::{Attempted, from_memory};
@@ -30,6 +30,11 @@ impl<S: State> Lane<S> {
             return Ok(());
         };
         self.attempt(now, group, caller, operation, Earlier { fetch: Some(fetch), confirmed_in })
+    }
+
+    /// Drops a request whose client has disconnected, if it waits for the disk.
+    pub fn cancel_fetch(&mut self, request: RequestId) {
+        self.cold.cancelled.insert(request);
     }
 
     pub(super) fn request(&mut self, now: Instant, request: Request) -> Result<(), Error> {

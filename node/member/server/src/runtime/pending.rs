@@ -1,6 +1,6 @@
 //! The requests that a lane has accepted and not answered: the destinations of their replies, and their times.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use annulus_core::flow::Incoming;
@@ -17,6 +17,8 @@ pub(super) struct PendingRequests {
     destinations: Slab<ReplyTo>,
     /// Lock waits, which their clients can cancel.
     cancellable: HashMap<ReplyTo, RequestId>,
+    /// The requests that have missed pages.
+    fetching: BTreeMap<ReplyTo, RequestId>,
     stopwatch: Stopwatch,
     /// A reply that has taken this time in the lane reports its phases. It is only a part of the threshold, because a
     /// request can have several steps.
@@ -26,7 +28,13 @@ pub(super) struct PendingRequests {
 impl PendingRequests {
     pub(super) fn new(slow_request_threshold: Duration) -> Self {
         let timed_from = slow_request_threshold / 10;
-        Self { destinations: Slab::new(), cancellable: HashMap::new(), stopwatch: Stopwatch::default(), timed_from }
+        Self {
+            destinations: Slab::new(),
+            cancellable: HashMap::new(),
+            fetching: BTreeMap::new(),
+            stopwatch: Stopwatch::default(),
+            timed_from,
+        }
     }
 
     /// Gives a request its id. `written` is the last round with writes.
@@ -45,6 +53,11 @@ impl PendingRequests {
         self.cancellable.get(&reply_to).copied()
     }
 
+    /// Returns the id of a request that may wait for the disk.
+    pub(super) fn fetching(&self, reply_to: ReplyTo) -> Option<RequestId> {
+        self.fetching.get(&reply_to).copied()
+    }
+
     /// Records that all rounds up to this one are durable.
     pub(super) fn synced(&mut self, now: Instant, round: u64) {
         self.stopwatch.synced(now, round);
@@ -54,6 +67,9 @@ impl PendingRequests {
     pub(super) fn record_holds(&mut self, now: Instant, holds: &[(RequestId, Hold)], written: u64) {
         for (request, hold) in holds {
             self.stopwatch.hold(now, *request, *hold, written);
+            if *hold == Hold::Fetch {
+                self.fetching.insert(self.destinations[slot_of(*request)], *request);
+            }
         }
     }
 
@@ -76,11 +92,15 @@ impl PendingRequests {
 
     /// Removes a request, and returns the destination of its reply.
     pub(super) fn finish(&mut self, request: RequestId) -> ReplyTo {
-        let at = usize::try_from(request.0).expect("the lane names requests by their slot");
-        let reply_to = self.destinations.remove(at);
+        let reply_to = self.destinations.remove(slot_of(request));
+        self.fetching.remove(&reply_to);
         if !self.cancellable.is_empty() {
             self.cancellable.remove(&reply_to);
         }
         reply_to
     }
+}
+
+fn slot_of(request: RequestId) -> usize {
+    usize::try_from(request.0).expect("the lane names requests by their slot")
 }

@@ -206,6 +206,9 @@ impl Rounds {
             }
             LaneInput::Cancel { group, reply_to } => {
                 self.flow.cancel(reply_to);
+                if let Some(request) = self.pending.fetching(reply_to) {
+                    self.lane.cancel_fetch(request);
+                }
                 if let Some(request) = self.pending.lock_wait(reply_to) {
                     self.lane.step(now, Input::Cancel { group, request })?;
                 }

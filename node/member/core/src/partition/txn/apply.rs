@@ -43,12 +43,12 @@ impl Txns {
     /// Returns a copy for the rehearsal of a command that names these transactions. Without the holds of the others, the command gets
     /// at least as far as it will.
     pub(crate) fn copy_of(&self, table: Table<'_>, names: &[&Name]) -> Result<Self, Error> {
-        Ok(Self { open: self.open.copy_of(names), finished: self.finished.copy(table, names, 0)?, ..*self })
+        Ok(Self { open: self.open.copy_of(names), finished: self.finished.copy(table, names, None)?, ..*self })
     }
 
     /// Returns a copy for the rehearsal of any other command, at this partition clock.
     pub(crate) fn copy_of_all(&self, table: Table<'_>, clock_ms: u64) -> Result<Self, Error> {
-        Ok(Self { open: self.open.clone(), finished: self.finished.copy(table, &[], clock_ms)?, ..*self })
+        Ok(Self { open: self.open.clone(), finished: self.finished.copy(table, &[], Some(clock_ms))?, ..*self })
     }
 
     pub(crate) fn open(&self) -> &OpenAttempts {

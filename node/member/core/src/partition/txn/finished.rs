@@ -54,7 +54,8 @@ impl FinishedAttempts {
     }
 
     /// Returns a copy for a rehearsal. The indexes are too large for that, so this function does the reads that depend on them.
-    pub(super) fn copy(&self, table: Table<'_>, names: &[&Name], clock_ms: u64) -> Result<Self, Error> {
+    /// Only an entry that can remove expired outcomes passes its `clock_ms`.
+    pub(super) fn copy(&self, table: Table<'_>, names: &[&Name], clock_ms: Option<u64>) -> Result<Self, Error> {
         names.iter().filter(|name| name.is_made_up()).try_for_each(|name| self.attempts_at(table, name).map(drop))?;
         self.outcomes.rehearse(table, names.len(), clock_ms)?;
         let (deadlines, outcomes) = Default::default();

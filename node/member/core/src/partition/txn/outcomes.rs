@@ -135,10 +135,11 @@ impl Outcomes {
     }
 
     /// Reads the batches that an expiry at this clock, or this number of new outcomes, will remove or replace.
-    pub(super) fn rehearse(&self, table: Table<'_>, added: usize, clock_ms: u64) -> Result<(), Error> {
+    pub(super) fn rehearse(&self, table: Table<'_>, added: usize, clock_ms: Option<u64>) -> Result<(), Error> {
         let evicted = if (self.index.len() + added) as u64 >= MAX_FINISHED { 2 * added } else { 0 };
         let oldest = self.batches.iter().take(MAX_EXPIRED_BATCHES).enumerate();
-        let removed = oldest.take_while(|(at, key)| *at < evicted || key.deadline_ms <= clock_ms).map(|(_, key)| key);
+        let removed =
+            oldest.take_while(|(at, key)| *at < evicted || Some(key.deadline_ms) <= clock_ms).map(|(_, key)| key);
         let replaced = self.batches.back().filter(|_| added > 0 && self.written > 0);
         let mut keys = removed.chain(replaced).map(|key| key.encode());
         let read = keys.try_for_each(|key| table.get(&key).map(drop));

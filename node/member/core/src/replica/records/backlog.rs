@@ -37,8 +37,8 @@ const EXPANSION_BYTES: usize = 64 * 1024;
 pub(super) struct Backlog {
     /// The last committed entry that Raft has released.
     last_index: u64,
-    /// Time since which each round has ended with a backlog.
-    since: Option<Instant>,
+    /// An entry of the backlog, and the time since which it waits. A replica that is always a few entries behind has no lasting backlog.
+    since: Option<(u64, Instant)>,
     /// Whether the last applied entry has expanded.
     has_expanded: bool,
     has_expanded_in_round: bool,
@@ -78,8 +78,9 @@ impl Backlog {
         self.has_expanded_in_round
     }
 
-    pub(super) fn end_round(&mut self, now: Instant, has_entries: bool) {
-        self.since = has_entries.then(|| self.since.unwrap_or(now));
+    pub(super) fn end_round(&mut self, now: Instant, has_entries: bool, applied: u64) {
+        let waiting = self.since.filter(|(index, _)| *index > applied);
+        self.since = has_entries.then(|| waiting.unwrap_or((self.last_index, now)));
     }
 
     pub(super) fn has_begun(&self) -> bool {
@@ -87,7 +88,7 @@ impl Backlog {
     }
 
     pub(super) fn has_lasted(&self, now: Instant, time: Duration) -> bool {
-        self.since.is_some_and(|since| now.since(since) >= time)
+        self.since.is_some_and(|(_, since)| now.since(since) >= time)
     }
 }
 

@@ -295,7 +295,7 @@ impl Records {
         node.applied().index < self.backlog.last_index() && !self.is_damaged()
     }
 
-    /// Whether there has been a backlog for at least this time.
+    /// Whether an entry has been in the backlog for at least this time.
     pub fn has_backlog_for(&self, now: Instant, time: Duration) -> bool {
         self.backlog.has_lasted(now, time)
     }
@@ -378,7 +378,7 @@ impl Records {
     /// Records a backlog at the end of a round, and hides it from followers. This replica's messages start at `first_send`.
     pub fn end_round(&mut self, cx: &mut Context, node: &Node, first_send: usize) {
         let has_backlog = self.has_backlog(node);
-        self.backlog.end_round(cx.now, has_backlog);
+        self.backlog.end_round(cx.now, has_backlog, node.applied().index);
         if has_backlog {
             backlog::hide_from_followers(&mut cx.round.sends[first_send..], node.applied().index);
         }

@@ -44,7 +44,7 @@ impl ReadAhead {
             state.begin_attempt(None);
             partition.read_ahead(state, &entry);
             if let Some(fetch) = state.end_attempt() {
-                Arc::clone(&fetch).start(Need::Soon);
+                Arc::clone(&fetch).start(Need::LaterEntry);
                 self.fetches.push_back((index, fetch));
             }
         }
@@ -71,19 +71,20 @@ impl ReadAhead {
             return partition.apply_decoded(state, index, entry).map(Some);
         }
         state.begin_attempt(earlier);
-        if partition.rehearse(state, index, &entry).is_err() {
-            partition.read_ahead(state, &entry);
-            // After any other error, the entry itself decides.
-            if let Some(fetch) = state.end_attempt() {
-                Arc::clone(&fetch).start(Need::Now);
-                self.fetches.push_front((index, fetch));
-                self.last_index = self.last_index.max(index);
-                return Ok(None);
-            }
+        if partition.rehearse(state, index, &entry).is_ok() {
+            state.allow_waiting();
+            let applied = partition.apply_decoded(state, index, entry);
+            state.end_attempt();
+            return applied.map(Some);
         }
-        state.allow_waiting();
-        let applied = partition.apply_decoded(state, index, entry);
-        state.end_attempt();
-        applied.map(Some)
+        partition.read_ahead(state, &entry);
+        let Some(fetch) = state.end_attempt() else {
+            // The error is not a missing page. Only the entry itself may report it.
+            return partition.apply_decoded(state, index, entry).map(Some);
+        };
+        Arc::clone(&fetch).start(Need::Entry);
+        self.fetches.push_front((index, fetch));
+        self.last_index = self.last_index.max(index);
+        Ok(None)
     }
 }

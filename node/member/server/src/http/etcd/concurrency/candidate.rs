@@ -1,11 +1,15 @@
 //! The wait for a lock or a leadership.
 
+use std::time::Duration;
+
+use annulus_core::lane::Client;
 use annulus_core::partition::keyspace::{KeyRange, LeaseId};
 use annulus_etcd::messages::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use annulus_etcd::{Code, Status};
 use annulus_http::Reservation;
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use super::operations::{Outcome, Queue, delete, if_created_at, lease_or_new, put, read, run, watch_after};
 use crate::client_tasks;
@@ -15,6 +19,9 @@ use crate::router::Router;
 
 /// Number of attempts to delete the key of a client that has disconnected.
 const WITHDRAW_ATTEMPTS: usize = 3;
+/// Number of times that each attempt is repeated after a rejection, and the pause before that.
+const BUSY_RETRIES: usize = 20;
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A call of Lock or Campaign.
 pub(super) struct Candidate<R> {
@@ -84,6 +91,8 @@ impl<R: Router> Candidate<R> {
                 Err(status) => status,
             },
         };
+        // An overload of the client's own share must not leave the key behind.
+        client_tasks::set_client(Client::STORE);
         for _ in 0..WITHDRAW_ATTEMPTS {
             if self.withdraw(revision).await.is_ok() || !client.is_closed() {
                 break;
@@ -128,6 +137,12 @@ impl<R: Router> Candidate<R> {
         let (compare, failure) = (vec![self.queue.has_none_before(revision)], vec![delete(&self.key)]);
         let request_txn = Some(TxnRequest { compare, success: Vec::new(), failure });
         let request = if_created_at(&self.key, revision, RequestOp { request_txn, ..RequestOp::default() });
+        for _ in 0..BUSY_RETRIES {
+            match run(&self.call.detached(), request.clone()).await {
+                Err(status) if status.code == Code::ResourceExhausted => sleep(BUSY_PAUSE).await,
+                result => return result,
+            }
+        }
         run(&self.call.detached(), request).await
     }
 }
