@@ -349,6 +349,11 @@ impl Member {
         self.hung_ms.and(self.faults.first())
     }
 
+    /// Whether only the operator remembers a hung disk, because the process has ended.
+    pub fn has_ended_with_hung_disk(&self) -> bool {
+        self.hung_ms == Some(0)
+    }
+
     /// Returns the links of this member that are down.
     pub fn links_down(&self) -> impl Iterator<Item = &FaultStatus> {
         self.faults.iter().filter(|fault| !fault.other_member.is_empty())

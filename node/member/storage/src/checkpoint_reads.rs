@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::disk::DiskFile;
 use super::page_cache::CachedPage;
-use super::read_pool::Batch;
+use super::read_pool::{Batch, Job};
 
 /// Size of a run of new pages.
 const RUN_BYTES: usize = 256 << 10;
@@ -81,4 +82,22 @@ impl CheckpointReads {
             batch.take(offset)
         })
     }
+}
+
+/// Returns the jobs that read a run. Adjacent pages share one read.
+pub(super) fn jobs_of(file: &Arc<dyn DiskFile>, mut run: Run) -> Vec<Job> {
+    run.sort_unstable();
+    let job = |pages: &[(u64, usize)]| -> Job {
+        let (file, pages) = (Arc::clone(file), pages.to_vec());
+        Box::new(move |batch| {
+            let (start, mut all) = (pages[0].0, vec![0; pages.iter().map(|(_, bytes)| bytes).sum()]);
+            // After an error, redb reads the pages itself, and reports it.
+            let is_read = file.read_at(start, &mut all).is_ok();
+            for (offset, bytes) in pages.into_iter().filter(|_| is_read) {
+                let page = CachedPage::new(all[(offset - start) as usize..][..bytes].into());
+                page.into_iter().for_each(|page| batch.hold(offset, page));
+            }
+        })
+    };
+    run.chunk_by(|(offset, bytes), (next, _)| offset + *bytes as u64 == *next).map(job).collect()
 }

@@ -181,7 +181,7 @@ fn a_fetch_reports_a_bad_sector_as_damage() {
 }
 
 #[test]
-fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_about_once() {
+fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_at_most_once() {
     let mut cold = Cold::new(KEYS, 256);
     let pool = Arc::clone(cold.lane.state.read_pool());
     std::thread::scope(|scope| {

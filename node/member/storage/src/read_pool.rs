@@ -38,7 +38,7 @@ pub struct ReadPool {
     entry_batches: AtomicUsize,
     batches: AtomicUsize,
     blocking_reads: AtomicU64,
-    on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    on_done: OnceLock<Box<dyn Fn(Need) + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -107,7 +107,7 @@ impl ReadPool {
     }
 
     /// Sets the function that wakes the lane when a fetch is done. Only the first call has an effect.
-    pub fn on_done(&self, wake: Box<dyn Fn() + Send + Sync>) {
+    pub fn on_done(&self, wake: Box<dyn Fn(Need) + Send + Sync>) {
         self.on_done.get_or_init(|| wake);
     }
 
@@ -289,12 +289,13 @@ impl Batch {
         if self.unfinished.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
-        if need.is_none() {
+        let Some(need) = need else {
             // A waiting thread holds this lock between its check and its sleep.
             drop(self.content());
-            self.has_finished.notify_one();
-        } else if let Some(wake) = self.pool.on_done.get() {
-            wake();
+            return self.has_finished.notify_one();
+        };
+        if let Some(wake) = self.pool.on_done.get() {
+            wake(need);
         }
     }
 

@@ -17,7 +17,7 @@ use annulus_core::bugs::{Bug, planted};
 use redb::StorageBackend;
 use rustix::io::Errno;
 
-use super::checkpoint_reads::{CheckpointReads, Run};
+use super::checkpoint_reads::{CheckpointReads, Run, jobs_of};
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
 use super::error::{Error, is_full};
@@ -25,7 +25,7 @@ use super::free_pages::visit_free;
 use super::holes::Holes;
 use super::page::{FORMAT_VERSION, Header, Link, MAGIC, PAGE_BYTES, newer_format, write_placeholder};
 use super::page_cache::{CachedPage, PageCache};
-use super::read_pool::{Batch, Job, ReadPool};
+use super::read_pool::{Batch, ReadPool};
 use super::tree::{BadPage, Trees};
 use super::write_buffer::WriteBuffer;
 
@@ -203,16 +203,20 @@ impl StoreFile {
 
     /// Returns the unverified bytes of a committed page.
     pub(super) fn read_page(&self, offset: u64, bytes: usize) -> Result<Arc<[u8]>, BadPage> {
-        filled(bytes, |page| self.file.read_at(offset, page)).map_err(|source| BadPage {
-            offset,
-            bytes,
-            source: Some(source),
-        })
+        let mut page: Arc<[u8]> = std::iter::repeat_n(0, bytes).collect();
+        let read = self.file.read_at(offset, Arc::get_mut(&mut page).expect("the page is not shared yet"));
+        read.map(|()| page).map_err(|source| BadPage { offset, bytes, source: Some(source) })
     }
 
     /// Like [`Self::read_page`], if the kernel's cache has the page.
     pub(super) fn read_cached_page(&self, link: Link) -> Option<Arc<[u8]>> {
-        filled(link.len(), |page| self.file.read_cached_at(link.offset, page).then_some(()).ok_or(())).ok()
+        // Many of these reads fail, so they need no new memory first.
+        let (mut small, mut large) = ([0; PAGE_BYTES as usize], Vec::new());
+        let page = small.get_mut(..link.len()).unwrap_or_else(|| {
+            large.resize(link.len(), 0);
+            &mut large
+        });
+        self.file.read_cached_at(link.offset, page).then(|| Arc::from(&*page))
     }
 
     /// Only the thread that runs redb takes this lock.
@@ -277,16 +281,8 @@ impl StoreFile {
 
     fn start_run(&self, mut run: Run) -> Arc<Batch> {
         run.retain(|(offset, _)| !self.buffer().contains(*offset));
-        let job = |(offset, bytes)| -> Job {
-            let file = Arc::clone(&self.file);
-            // redb's own read reports an error.
-            Box::new(move |batch| {
-                let page = filled(bytes, |page| file.read_at(offset, page)).ok().and_then(CachedPage::new);
-                page.into_iter().for_each(|page| batch.hold(offset, page));
-            })
-        };
         let batch = Batch::new(&self.pool);
-        batch.add_jobs(run.into_iter().map(job));
+        batch.add_jobs(jobs_of(&self.file, run).into_iter());
         batch.offer();
         batch
     }
@@ -441,12 +437,6 @@ impl StoreFile {
             result => result,
         }
     }
-}
-
-/// Returns a new page that `read` has filled.
-fn filled<E>(bytes: usize, read: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc<[u8]>, E> {
-    let mut page: Arc<[u8]> = std::iter::repeat_n(0, bytes).collect();
-    read(Arc::get_mut(&mut page).expect("the page is not shared yet")).map(|()| page)
 }
 
 /// Whether the device or the file system could not read a sector.

@@ -106,7 +106,7 @@ fn would_fail_again(observed: &Observed, member: &PlannedMember) -> bool {
 pub fn due_s(observed: &Observed, view: &StoreView, member: &PlannedMember) -> Option<i64> {
     let (replacement, staying) = (&observed.cluster.spec.replacement, staying(view));
     // A member that no longer reports its hung disk is replaced for its silence.
-    let reporting = observed.members.get(&member.name).filter(|actual| actual.hung_ms != Some(0));
+    let reporting = observed.members.get(&member.name).filter(|actual| !actual.has_ended_with_hung_disk());
     let since_s = match reporting.and_then(|actual| actual.hung_disk()) {
         Some(fault) => fault.since.parse::<Timestamp>().ok()?.as_second(),
         None => observed.cluster.known.get(&member.name)?.unheard_since_s?,

@@ -278,6 +278,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         has_input && self.intake.can_release(lane, self.checkpoints.disk_load(lane.state()))
             || self.has_requests() && self.takes_inputs()
             || lane.can_continue()
+            || lane.can_resume()
     }
 
     /// Whether [`Self::begin_checkpoint`] must be called, as of the last round.

@@ -67,8 +67,8 @@ impl ColdRequests {
         self.running.push(request);
     }
 
-    pub(super) fn has_done(&self) -> bool {
-        self.running.iter().any(|request| request.fetch.is_done())
+    pub(super) fn done(&self) -> impl Iterator<Item = &ColdRequest> {
+        self.running.iter().filter(|request| request.fetch.is_done())
     }
 
     /// Removes a request whose fetch is done. Gets go first, because their next attempt is short.

@@ -14,9 +14,9 @@ impl<S: State> Lane<S> {
     }
 
     /// Whether another round would apply entries or serve reads, even without an input. Call this after each round, and after a
-    /// checkpoint has begun.
+    /// checkpoint has begun. Gets whose pages have arrived are short, and count only for [`Self::can_resume`].
     pub fn can_continue(&self) -> bool {
-        self.can_resume()
+        self.cold.done().any(|request| !request.operation.is_get())
             || self.stored_pages.is_done()
             || self.has_work_left
                 && self.replicas().any(|replica| replica.can_continue(&self.state, self.overlay_limit))

@@ -21,7 +21,7 @@ impl<S: State> Lane<S> {
 
     /// Whether the pages of a request have arrived.
     pub fn can_resume(&self) -> bool {
-        self.cold.has_done()
+        self.cold.done().next().is_some()
     }
 
     /// Continues one such request.

@@ -94,7 +94,7 @@ pub(super) fn register(registry: &mut Registry, shared: &Arc<Shared>, clock: Clo
     registry.register_with_unit("wal_sync", "Time to write and sync the write-ahead log", Unit::Seconds, syncs);
     registry.register_with_unit(
         "disk_read",
-        "Time of the reads that miss the member's cache, and of probes",
+        "Time of the reads that miss the caches, and of probes",
         Unit::Seconds,
         reads,
     );

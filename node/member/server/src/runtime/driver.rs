@@ -88,6 +88,7 @@ impl Driver {
     }
 
     fn run_round(&self, rounds: &mut Rounds, thread: RoundThread) {
+        self.inbox.has_pages.swap(false, Ordering::AcqRel);
         if let Err(failure) = rounds.round(&self.inbox, thread) {
             (self.on_failure)(&failure);
             std::process::abort();
@@ -124,7 +125,9 @@ impl Driver {
         // Pairs with the same fence on another thread. One thread queues an input and then tries the lock. The other
         // unlocks and then checks for inputs. At least one of them sees the other's change.
         fence(Ordering::SeqCst);
-        !self.events.is_empty() || self.takes_inputs.load(Ordering::Relaxed) && !self.inbox.is_empty()
+        !self.events.is_empty()
+            || self.inbox.has_pages.load(Ordering::Relaxed)
+            || self.takes_inputs.load(Ordering::Relaxed) && !self.inbox.is_empty()
     }
 }
 

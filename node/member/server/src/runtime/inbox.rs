@@ -6,17 +6,19 @@
 //! A message without entries weighs 1, and a request for one key weighs 4. Slow inputs exceed the inline limit on their
 //! own.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 
 use annulus_core::changes;
+use annulus_core::fetch::Need;
 use annulus_core::flow::{Queued, payload};
 use annulus_core::lane::Operation;
 use annulus_core::message::{Body, PeerMessage};
 use annulus_core::partition::keyspace;
 use annulus_core::partition::txn::{Action, Command, Part};
 use crossbeam_channel::{Receiver, Sender, bounded};
+use tokio::sync::Notify;
 
 use super::messages::LaneInput;
 
@@ -49,6 +51,10 @@ pub(super) struct Inbox {
     queued: Arc<Queued>,
     /// The lane's own thread.
     thread: OnceLock<Thread>,
+    /// Whether the pages of a request have arrived since the last round began.
+    pub(super) has_pages: AtomicBool,
+    /// Wakes an I/O thread for them.
+    pub(super) pages_arrived: Notify,
 }
 
 struct Queue {
@@ -65,7 +71,15 @@ impl Inbox {
     pub(super) fn new(queued: Arc<Queued>) -> Self {
         let [requests, messages] =
             [MAX_REQUESTS, MAX_MESSAGES].map(bounded).map(|(sender, receiver)| Queue { sender, receiver });
-        Self { requests, messages, weight: AtomicUsize::new(0), queued, thread: OnceLock::new() }
+        Self {
+            requests,
+            messages,
+            weight: AtomicUsize::new(0),
+            queued,
+            thread: OnceLock::new(),
+            has_pages: AtomicBool::new(false),
+            pages_arrived: Notify::new(),
+        }
     }
 
     /// Makes the calling thread the one that [`Self::wake`] wakes.
@@ -78,6 +92,15 @@ impl Inbox {
         // A thread that has not registered yet is about to run its first round.
         if let Some(thread) = self.thread.get() {
             thread.unpark();
+        }
+    }
+
+    /// Starts a round for fetched pages. Most requests are gets, whose replies need an I/O thread anyway.
+    pub(super) fn fetched(&self, need: Need) {
+        if need != Need::Request {
+            self.wake();
+        } else if !self.has_pages.swap(true, Ordering::AcqRel) {
+            self.pages_arrived.notify_one();
         }
     }
 

@@ -34,12 +34,24 @@ struct Inner {
 }
 
 impl IoLanes {
-    /// Starts the task that drives the lanes. Must be called inside the runtime of the I/O thread.
+    /// Starts the tasks that drive the lanes. Must be called inside the runtime of the I/O thread.
     pub fn start(lanes: Arc<[LaneHandle]>) -> Self {
         let due = lanes.iter().map(|_| Cell::new(false)).collect();
         let inner = Rc::new(Inner { lanes, due, any: Notify::new() });
         tokio::task::spawn_local(drive_due(Rc::clone(&inner)));
-        Self { inner }
+        let lanes = Self { inner };
+        for lane in 0..lanes.count() {
+            tokio::task::spawn_local(lanes.clone().schedule_fetched(lane));
+        }
+        lanes
+    }
+
+    async fn schedule_fetched(self, lane: usize) {
+        let inbox = self.inner.lanes[lane].inbox();
+        loop {
+            inbox.pages_arrived.notified().await;
+            self.schedule(lane);
+        }
     }
 
     /// Returns the number of lanes.
