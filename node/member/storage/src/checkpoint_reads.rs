@@ -18,6 +18,8 @@ const RUN_BYTES: usize = 256 << 10;
 const STARTED_RUNS: usize = 3;
 /// Number of runs that stay in memory. Most of their pages have left them by then.
 const KEPT_RUNS: usize = 12;
+const KEPT_BRANCHES: usize = 4;
+const MAX_JOINED_PAGES: usize = 16;
 
 /// The offsets and sizes of pages that were written one after the other.
 pub(super) type Run = Vec<(u64, usize)>;
@@ -27,6 +29,8 @@ pub(super) type Run = Vec<(u64, usize)>;
 pub(super) struct CheckpointReads {
     /// The old pages of the next changes.
     pub(super) old: Option<Arc<Batch>>,
+    /// The children of the last branches of a table that is being deleted.
+    children: VecDeque<Arc<Batch>>,
     /// The cached pages that the transaction has read in order to change them.
     pub(super) replaced: Vec<u64>,
     pub(super) is_committing: bool,
@@ -61,7 +65,14 @@ impl CheckpointReads {
 
     /// Removes an old page.
     pub(super) fn take_old(&self, offset: u64) -> Option<CachedPage> {
-        self.old.as_ref()?.take(offset)
+        self.children.iter().chain(&self.old).find_map(|batch| batch.take(offset))
+    }
+
+    /// Waits for the children of a branch, which redb reads next.
+    pub(super) fn add_children(&mut self, children: Arc<Batch>) {
+        children.finish();
+        self.children.truncate(KEPT_BRANCHES - 1);
+        self.children.push_front(children);
     }
 
     /// Waits for a new page that the commit needs. `start` offers a run to the pool.
@@ -99,5 +110,8 @@ pub(super) fn jobs_of(file: &Arc<dyn DiskFile>, mut run: Run) -> Vec<Job> {
             }
         })
     };
-    run.chunk_by(|(offset, bytes), (next, _)| offset + *bytes as u64 == *next).map(job).collect()
+    run.chunk_by(|(offset, bytes), (next, _)| offset + *bytes as u64 == *next)
+        .flat_map(|pages| pages.chunks(MAX_JOINED_PAGES))
+        .map(job)
+        .collect()
 }

@@ -196,3 +196,12 @@ fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_at_most_once() {
         drop(cold);
     });
 }
+
+#[test]
+fn the_deletion_of_a_table_reads_adjacent_pages_together() {
+    let mut cold = Cold::new(KEYS, 256);
+    cold.lane.state.clear(table(1));
+    cold.take_reads();
+    checkpoint(&mut cold.lane);
+    assert!(cold.take_reads() < KEYS / 50);
+}

@@ -10,16 +10,28 @@
 //!
 //! - A batch keeps its pages, whatever the cache does. So each attempt gets further than the one before.
 //! - Requests and entries each have a limit. Beyond it, only small batches and one other batch continue. That one waits for no other batch.
+//!
+//! # Why slow reads run fewer at a time
+//!
+//! A volume at its limit then does the same number of reads with a shorter queue, in which the syncs of the WAL wait too. If its reads
+//! stay slow, they are few, and the member can [report that as a fault](annulus_core::health).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 use annulus_core::fetch::{Fetch, Need};
 
 use super::page_cache::CachedPage;
 
+/// Maximum number of reads that a lane has in flight.
+pub const MAX_READS: usize = 32;
+const MIN_READS: usize = 2;
+/// A slow job lowers the number. A faster one raises it, unless it has not reached the device.
+const SLOW_JOB: Duration = Duration::from_millis(40);
+const DEVICE_JOB: Duration = Duration::from_micros(50);
 /// A batch may hold this much, whatever the others hold. It is enough for one small record.
 const SMALL_BYTES: usize = 16 << 10;
 /// No later entry is read ahead while entries have this number of batches.
@@ -47,6 +59,9 @@ struct Queue {
     deferred: [Vec<Weak<Batch>>; 2],
     beyond_limit: [Weak<Batch>; 2],
     idle_threads: usize,
+    running: usize,
+    /// The number of reads in flight is this much below [`MAX_READS`].
+    reduction: usize,
     is_closed: bool,
 }
 
@@ -73,6 +88,24 @@ struct Content {
 enum Account {
     Requests,
     Entries,
+}
+
+impl Queue {
+    fn can_start(&self) -> bool {
+        !self.ready.is_empty() && self.running + self.reduction < MAX_READS
+    }
+
+    /// Returns whether one more thread may run now.
+    fn end_job(&mut self, took: Duration) -> bool {
+        let before = self.reduction;
+        self.running -= 1;
+        if took >= SLOW_JOB {
+            self.reduction = (before + 4).min(MAX_READS - MIN_READS);
+        } else if took >= DEVICE_JOB {
+            self.reduction = before.saturating_sub(1);
+        }
+        self.reduction < before
+    }
 }
 
 impl Content {
@@ -129,18 +162,24 @@ impl ReadPool {
 
     /// Runs jobs until the lane is dropped. Calls `on_busy` before a job if no other thread is idle.
     pub fn serve(&self, mut on_busy: impl FnMut()) {
+        let mut queue = self.queue();
         loop {
-            let mut queue = self.queue();
             queue.idle_threads += 1;
-            let woken = self.has_work.wait_while(queue, |queue| queue.ready.is_empty() && !queue.is_closed);
+            let woken = self.has_work.wait_while(queue, |queue| !queue.can_start() && !queue.is_closed);
             queue = woken.unwrap_or_else(PoisonError::into_inner);
             queue.idle_threads -= 1;
             let (Some(batch), is_last) = (queue.ready.pop_front(), queue.idle_threads == 0) else { return };
+            queue.running += 1;
             drop(queue);
             if is_last {
                 on_busy();
             }
+            let began = Instant::now();
             self.continue_batch(&batch);
+            queue = self.queue();
+            if queue.end_job(began.elapsed()) {
+                self.has_work.notify_one();
+            }
         }
     }
 

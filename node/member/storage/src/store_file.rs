@@ -23,7 +23,7 @@ use super::disk::{Disk, DiskFile};
 use super::error::{Error, is_full};
 use super::free_pages::visit_free;
 use super::holes::Holes;
-use super::page::{FORMAT_VERSION, Header, Link, MAGIC, PAGE_BYTES, newer_format, write_placeholder};
+use super::page::{FORMAT_VERSION, Header, Layout, Link, MAGIC, PAGE_BYTES, Page, newer_format, write_placeholder};
 use super::page_cache::{CachedPage, PageCache};
 use super::read_pool::{Batch, ReadPool};
 use super::tree::{BadPage, Trees};
@@ -279,6 +279,17 @@ impl StoreFile {
         is_filled && self.checksums.verify(offset, out, is_commit)
     }
 
+    /// redb reads all pages of a table to delete it.
+    fn read_children_ahead(&self, bytes: &[u8]) {
+        let is_deleted = READING.with_borrow(|reading| matches!(reading, Some(Reading::Deleted { .. })));
+        if let Some(branch) =
+            Page::parse(bytes, Layout::default()).filter(|page| is_deleted && !page.is_leaf && self.is_cold())
+        {
+            let small = branch.links().filter(|link| link.len() <= JOINED_BYTES);
+            self.checkpoint_reads().add_children(self.start_run(small.map(|link| (link.offset, link.len())).collect()));
+        }
+    }
+
     fn start_run(&self, mut run: Run) -> Arc<Batch> {
         run.retain(|(offset, _)| !self.buffer().contains(*offset));
         let batch = Batch::new(&self.pool);
@@ -454,7 +465,7 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
+        self.0.read(offset, out).map(|()| self.0.read_children_ahead(out))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

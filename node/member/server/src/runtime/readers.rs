@@ -10,10 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use annulus_storage::ReadPool;
-
-/// Maximum number of reads that a lane has in flight.
-const MAX_THREADS: usize = 32;
+use annulus_storage::{MAX_READS, ReadPool};
 
 /// Starts the first thread. All threads run until the lane is dropped.
 pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
@@ -23,7 +20,7 @@ pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
 fn start_thread(lane: u32, pool: Arc<ReadPool>, threads: Arc<AtomicUsize>) -> io::Result<()> {
     let serve = move || {
         pool.serve(|| {
-            let one_more = |count| (count < MAX_THREADS).then_some(count + 1);
+            let one_more = |count| (count < MAX_READS).then_some(count + 1);
             if threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
                 && let Err(error) = start_thread(lane, Arc::clone(&pool), Arc::clone(&threads))
             {
