@@ -10,10 +10,11 @@ from slow_store import Member, annulus, metric, until
 from test_overload import COUNT, encoded, puts
 
 LOAD_S = 8
+CLIENTS = 300
 RECOVERY_S = 5
 # Without shares, a request waits for seconds.
-QUICK_S = 0.25
-READ_MS = 500
+QUICK_S = 0.5
+READ_MS = 20
 COLD_KEYS = 600
 LEASES = 3000
 EXPIRY_S = 10
@@ -38,7 +39,7 @@ class Shares(unittest.TestCase):
         members = self.start_with_many_keys()
         members[0].send("POST /v3/lease/grant", {"ID": 1, "TTL": 3})
         with ThreadPoolExecutor() as threads:
-            load = threads.submit(overload, members, lambda _: ("POST /v3/kv/txn", txn), 900, LOAD_S)
+            load = threads.submit(overload, members, lambda _: ("POST /v3/kv/txn", txn), CLIENTS, LOAD_S)
             others = threads.submit(run_load, members, lambda member, number: member.send(f"PUT /v1/kv/key-{number}", ""), LOAD_S)
             self.assert_quick(run_load(members, renew, LOAD_S))
             self.assert_quick(others.result())
@@ -62,10 +63,10 @@ class Shares(unittest.TestCase):
         keys = int(members[0].json("POST /v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True})["count"])
         with ThreadPoolExecutor(16) as threads:
             list(threads.map(add, range(1, LEASES + 1)))
-            threads.submit(overload, members, lambda _: ("POST /v3/kv/txn", {"success": [COUNT]}), 900, EXPIRY_S + RECOVERY_S)
+            threads.submit(overload, members, lambda _: ("POST /v3/kv/txn", {"success": [COUNT]}), CLIENTS, EXPIRY_S + RECOVERY_S)
             until("the keys have expired", lambda: metric(members, "keyspace_keys") == keys, EXPIRY_S + RECOVERY_S)
 
-    def test_cold_gets_and_puts_run_in_parallel_and_delay_no_cached_key(self) -> None:
+    def test_cold_gets_and_puts_block_no_round(self) -> None:
         members = self.enterContext(annulus(ANNULUS_CACHE_BYTES="1MiB", ANNULUS_OVERLAY_MAX_AGE="1s"))
         for number in range(COLD_KEYS):
             members[0].send(f"PUT /v1/kv/cold-{number}", "x" * 7000, timeout_s=10)

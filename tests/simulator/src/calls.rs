@@ -108,6 +108,6 @@ impl View for Calls {
 impl Caller {
     /// Returns the client whose share the call uses.
     pub fn client(self) -> Client {
-        if let Self::Client { client, .. } = self { Client(client as u64 + 1) } else { Client::STORE }
+        if let Self::Client { client, .. } = self { Client::named(&client.to_le_bytes()) } else { Client::STORE }
     }
 }

@@ -14,6 +14,10 @@
 //!
 //! - A client that is alone gets everything, and owes nothing for that afterwards.
 //! - Urgent requests go first until they have used [`URGENT_WEIGHT`] shares. So a flood of them starves no other client.
+//!
+//! # Why a request waits before its rejection
+//!
+//! Many clients retry at once. Immediate rejections would then take the CPU time that the other requests need.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -30,9 +34,7 @@ const BEGUN_WEIGHT: u32 = 32;
 /// Cost by which urgent requests start ahead of all others.
 const URGENT_LEAD: Duration = Duration::from_millis(1);
 /// A request is rejected after it has waited for this time, or for half of its timeout.
-const MAX_WAIT: Duration = Duration::from_millis(2500);
-/// A new request is rejected at once while the first one of its client has waited for this time.
-const OVERLOADED_AFTER: Duration = Duration::from_secs(1);
+const MAX_WAIT: Duration = Duration::from_secs(2);
 /// With this number of waiting requests, only clients with few of them may add more, up to twice the number.
 const MAX_WAITING: usize = 8192;
 const FEW: usize = 16;
@@ -130,10 +132,9 @@ impl<T> FairQueue<T> {
 
     /// Whether the request may wait. If not, its client has more work than its share serves.
     pub(crate) fn has_room(&self, place: Place) -> bool {
-        let (len, first) = self.own(place).map_or((0, None), |own| (own.len(), own.front()));
-        let is_behind = first.is_some_and(|(first, _)| place.since.since(first.since) >= OVERLOADED_AFTER);
-        let has_few = len < if place.party.is_urgent { FEW_URGENT } else { FEW };
-        !(is_behind && place.sender.is_new_work) && self.len < if has_few { 2 * MAX_WAITING } else { MAX_WAITING }
+        let has_few =
+            || self.own(place).map_or(0, VecDeque::len) < if place.party.is_urgent { FEW_URGENT } else { FEW };
+        self.len < MAX_WAITING || self.len < 2 * MAX_WAITING && has_few()
     }
 
     /// Whether the client of this request has many others that wait.
@@ -188,6 +189,10 @@ impl<T> FairQueue<T> {
         let (mut removed, matches) = (Vec::new(), |(place, request): &(Place, T)| matches(place, request));
         self.parties.edit_waiting(|clients| {
             clients.edit_waiting(|own| {
+                // Requests usually expire in the order of their arrival.
+                while let Some((_, request)) = own.pop_front_if(|first| matches(first)) {
+                    removed.push(request);
+                }
                 if own.iter().any(matches) {
                     let (found, others): (VecDeque<_>, _) = own.drain(..).partition(matches);
                     removed.extend(found.into_iter().map(|(_, request)| request));
@@ -284,8 +289,8 @@ mod tests {
 
     const MILLI: Duration = Duration::from_millis(1);
 
-    fn place(now_ms: u32, client: u64, request: Request) -> Place {
-        let now = Instant(0) + now_ms * MILLI;
+    fn place(client: u64, request: Request) -> Place {
+        let now = Instant(0);
         Place::new(now, Client(client), &Operation::Keyspace(request), now + 4000 * MILLI)
     }
 
@@ -306,46 +311,41 @@ mod tests {
     #[test]
     fn the_clients_of_a_keyspace_get_equal_time() {
         let mut queue = FairQueue::default();
-        (0..100).for_each(|_| queue.push(place(0, 1, read("one")), 'A'));
+        (0..100).for_each(|_| queue.push(place(1, read("one")), 'A'));
         serve(&mut queue, 50);
-        (0..100).for_each(|_| queue.push(place(0, 2, read("one")), 'b'));
+        (0..100).for_each(|_| queue.push(place(2, read("one")), 'b'));
         assert_eq!(serve(&mut queue, 15), "bbbbAbbbbAbbbbA");
     }
 
     #[test]
     fn a_keyspace_with_many_clients_gets_one_share() {
         let mut queue = FairQueue::default();
-        (0..100).for_each(|client| queue.push(place(0, client, read("one")), 'a'));
-        (0..100).for_each(|_| queue.push(place(0, 1, read("two")), 'b'));
+        (0..100).for_each(|client| queue.push(place(client, read("one")), 'a'));
+        (0..100).for_each(|_| queue.push(place(1, read("two")), 'b'));
         assert_eq!(serve(&mut queue, 20).matches('b').count(), 10);
     }
 
     #[test]
     fn renewals_go_first_but_starve_no_other_request() {
         let mut queue = FairQueue::default();
-        (0..100).for_each(|_| queue.push(place(0, 1, read("one")), 'a'));
-        (0..100).for_each(|_| queue.push(place(0, 1, renewal("one")), 'r'));
+        (0..100).for_each(|_| queue.push(place(1, read("one")), 'a'));
+        (0..100).for_each(|_| queue.push(place(1, renewal("one")), 'r'));
         assert_eq!(serve(&mut queue, 18), "rrrrrrrrarrrrrrrra");
     }
 
     #[test]
-    fn only_the_new_work_of_the_client_that_is_behind_is_rejected() {
-        for (count, now_ms) in [(1, 1000), (MAX_WAITING, 0)] {
-            let mut queue = FairQueue::default();
-            (0..count).for_each(|_| queue.push(place(0, 1, read("one")), 'a'));
-            let new = [(1, read("one")), (2, read("one")), (1, read("two")), (1, renewal("one"))];
-            assert_eq!(
-                new.map(|(client, request)| queue.has_room(place(now_ms, client, request))),
-                [false, true, true, true]
-            );
-        }
+    fn a_full_queue_rejects_only_the_client_that_has_filled_it() {
+        let mut queue = FairQueue::default();
+        (0..MAX_WAITING).for_each(|_| queue.push(place(1, read("one")), 'a'));
+        let new = [(1, read("one")), (2, read("one")), (1, read("two")), (1, renewal("one"))];
+        assert_eq!(new.map(|(client, request)| queue.has_room(place(client, request))), [false, true, true, true]);
     }
 
     #[test]
     fn new_work_expires_at_half_of_its_timeout_and_its_client_is_forgotten() {
         let mut queue = FairQueue::default();
-        queue.push(place(0, 1, read("one")), 'a');
-        queue.push(place(0, 1, renewal("one")), 'r');
+        queue.push(place(1, read("one")), 'a');
+        queue.push(place(1, renewal("one")), 'r');
         let expired =
             [1900, 2000, 3900, 4000, 5000].map(|ms| String::from_iter(queue.take_expired(Instant(0) + ms * MILLI)));
         assert_eq!(expired, ["", "a", "", "r", ""]);

@@ -184,7 +184,8 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         if self.requests.is_empty() {
             return Ok(0);
         }
-        let (mut requests, mut slice) = (std::mem::take(&mut self.requests), Slice::new(stopwatch));
+        let (mut requests, mut slice) =
+            (std::mem::take(&mut self.requests), Slice::of_requests(stopwatch, !self.takes_inputs()));
         let (mut time, mut delayed) = (stopwatch(), 0);
         while !requests.is_empty() && slice.admits_at(time) {
             let served = requests.serve(|request| {

@@ -195,7 +195,7 @@ fn slow_reads_that_are_confirmed_together_take_several_rounds() {
         store.execute(Admission::Request(get(Consistency::Quorum, store.now + Duration::from_secs(1), number)));
     }
     let time = std::cell::Cell::new(store.now);
-    let stopwatch = || time.replace(time.get() + Duration::from_millis(15));
+    let stopwatch = || time.replace(time.get() + Duration::from_millis(3));
     let rounds = [(); 3].map(|()| {
         let output = store.flow.take_output(store.now, &stopwatch, &mut store.lane).unwrap();
         (output.replies.len(), store.flow.needs_round(&store.lane))
