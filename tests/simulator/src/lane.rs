@@ -42,8 +42,6 @@ const SHORT_ENTRY_BYTES: usize = 16;
 
 /// Maximum number of reads in flight.
 const READ_THREADS: usize = 8;
-/// In rare cases, an entry reads a record again that it has just deleted. Its rehearsal does not fetch that page.
-const MAX_BLOCKED_ROUNDS: u32 = 2;
 
 /// A fatal error of a lane.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +73,6 @@ pub struct LaneThreads {
     checkpoint: Option<(Frozen, Segment)>,
     inspections: Vec<Inspection>,
     running_reads: usize,
-    blocked_rounds: u32,
     /// Whether a read has ended since the last round.
     has_read: bool,
     flood: Flood,
@@ -164,7 +161,6 @@ impl LaneThreads {
             checkpoint: None,
             inspections: Vec::new(),
             running_reads: 0,
-            blocked_rounds: 0,
             has_read: false,
             flood: Flood::default(),
             busy_us: 0,
@@ -302,8 +298,8 @@ impl LaneThreads {
         let blocking_reads = |lane: &Lane<LaneState>| lane.state().read_pool().blocking_reads();
         let (before, reads) = (self.lane.state().is_cold().then(|| self.tables()), blocking_reads(&self.lane));
         let output = self.run_round(now)?;
-        self.blocked_rounds += u32::from(blocking_reads(&self.lane) > reads && before == Some(self.tables()));
-        assert!(self.blocked_rounds <= MAX_BLOCKED_ROUNDS, "rounds wait for the disk");
+        let has_waited = blocking_reads(&self.lane) > reads && before == Some(self.tables());
+        assert!(!has_waited, "a round has waited for the disk");
         Ok(output)
     }
 

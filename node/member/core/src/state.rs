@@ -62,6 +62,10 @@ pub trait State: Attempts {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error>;
     /// Adds the missing pages of a record to the current attempt. It does nothing outside one.
     fn read_ahead(&self, _table: TableId, _key: &[u8]) {}
+    /// Does the reads that a get could need after a deletion of this key.
+    fn read_as_deleted(&self, _table: TableId, _key: &[u8]) -> Result<(), Error> {
+        Ok(())
+    }
     /// Lets the remaining reads of an attempt wait. They still find its fetched pages.
     fn allow_waiting(&self) {}
     /// Whether reads have recently waited for the disk.

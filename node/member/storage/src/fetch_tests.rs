@@ -106,6 +106,15 @@ fn after_a_scan_a_get_needs_one_read_and_a_busy_key_needs_none() {
 }
 
 #[test]
+fn the_page_below_a_new_record_can_be_fetched_before_its_deletion() {
+    let (mut cold, new) = (Cold::new(KEYS, 256), Bytes::from("key-000007-new"));
+    cold.lane.state.insert(table(1), new.clone(), Bytes::new());
+    cold.read(|state| state.read_as_deleted(table(1), &new));
+    cold.lane.state.delete(table(1), new.clone());
+    assert_eq!(cold.read(|state| state.get(table(1), &new)), (None, 1));
+}
+
+#[test]
 fn a_range_fetches_more_pages_with_each_attempt() {
     for (keys, value_bytes) in [(4000, 256), (300, 4000)] {
         let cold = Cold::new(keys, value_bytes);

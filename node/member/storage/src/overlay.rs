@@ -203,6 +203,10 @@ impl<'a> Layers<'a> {
         Self { newer, older, stored: stored.filter(|_| !cleared), attempt, reads_disk: false }
     }
 
+    pub(super) fn without_newer(self) -> Self {
+        Self { newer: None, ..self }
+    }
+
     pub(super) fn damage(&self) -> Option<&'a str> {
         self.stored?.damage()
     }

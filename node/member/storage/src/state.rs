@@ -140,6 +140,11 @@ impl State for LaneState {
         self.layers(table).read_ahead(key);
     }
 
+    fn read_as_deleted(&self, table: TableId, key: &[u8]) -> Result<(), Error> {
+        // The deletion of a new record leaves no tombstone.
+        self.layers(table).without_newer().get(key).map(drop)
+    }
+
     fn allow_waiting(&self) {
         self.attempt.allow_waiting();
     }

@@ -24,7 +24,11 @@ impl Attempts for Scratch<'_> {}
 
 impl State for Scratch<'_> {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.changes.get(key).map_or_else(|| self.state.get(table, key), |value| Ok(value.clone()))
+        match self.changes.get(key) {
+            None => self.state.get(table, key),
+            Some(None) => self.state.read_as_deleted(table, key).map(|()| None),
+            Some(value) => Ok(value.clone()),
+        }
     }
 
     fn read_ahead(&self, table: TableId, key: &[u8]) {
