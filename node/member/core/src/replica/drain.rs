@@ -183,6 +183,7 @@ impl Replica {
             self.records.unless_damaged(applied, cx.state)?;
         }
         if self.node.applied().index > first_index && !self.records.is_damaged() {
+            self.requests.measure_ranges(&self.node, slice);
             self.records.write_back_if_urgent(&self.node, cx.state);
             self.node.report_applied();
         }

@@ -54,6 +54,8 @@ const MAX_WAITING_URGENT: usize = 4 * MAX_WAITING;
 const MAX_COPYING: usize = 4;
 /// The same for entries that read ranges.
 const MAX_READING_RANGES: usize = 8;
+/// The limit after such entries have used up a slice. With one, the leader would be idle while its followers apply it.
+const MAX_READING_LONG_RANGES: usize = 2;
 
 /// The reads and writes of a group that have no reply yet.
 #[derive(Debug, Default)]
@@ -69,6 +71,7 @@ pub struct Requests {
     copying: Vec<u64>,
     /// Indexes of those that read ranges.
     reading_ranges: Vec<u64>,
+    are_ranges_long: bool,
     /// The pages for the search of `lock_waits`.
     lock_search: Background,
 }
@@ -316,7 +319,15 @@ impl Requests {
     /// Whether another entry that reads ranges would delay the later entries too much.
     pub fn has_many_ranges(&self, node: &Node) -> bool {
         let unapplied = node.applied().index + 1..=node.last_index();
-        self.reading_ranges.iter().filter(|index| unapplied.contains(index)).count() >= MAX_READING_RANGES
+        let most = if self.are_ranges_long { MAX_READING_LONG_RANGES } else { MAX_READING_RANGES };
+        self.reading_ranges.iter().filter(|index| unapplied.contains(index)).count() >= most
+    }
+
+    /// Adjusts that limit after entries were applied in this slice.
+    pub(super) fn measure_ranges(&mut self, node: &Node, slice: &mut Slice) {
+        if self.reading_ranges.extract_if(.., |index| *index <= node.applied().index).count() > 0 {
+            self.are_ranges_long = !slice.admits();
+        }
     }
 
     /// Handles a request for a moment that is not a read.
