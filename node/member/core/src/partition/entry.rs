@@ -94,6 +94,12 @@ impl Command {
         }
     }
 
+    /// Whether it can be applied while some records are only in memory. Other commands are rare, and those of a check read all records.
+    pub(crate) fn allows_delayed_writes(&self) -> bool {
+        let command = self.without_steps();
+        matches!(command, Self::Write(_) | Self::Lock(_) | Self::Txn(_) | Self::Keyspace(..) | Self::Expire)
+    }
+
     /// Returns the size of the keys and values of a write or a transaction.
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {

@@ -43,12 +43,7 @@ impl Partition {
 
     /// See [`Self::apply_lazily`].
     pub(crate) fn apply_decoded(&mut self, state: &mut dyn State, index: u64, entry: Entry) -> Result<Applied, Error> {
-        // Other commands are rare, and those of a check read all records.
-        let command = entry.command.without_steps();
-        let is_lazy = matches!(
-            command,
-            Command::Write(_) | Command::Lock(_) | Command::Txn(_) | Command::Keyspace(..) | Command::Expire
-        );
+        let is_lazy = entry.command.allows_delayed_writes();
         if !is_lazy {
             self.write_back(state);
         }

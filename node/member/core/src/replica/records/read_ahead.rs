@@ -70,6 +70,9 @@ impl ReadAhead {
         if !state.is_cold() && !entry.command.can_read_many_pages() {
             return partition.apply_decoded(state, index, entry).map(Some);
         }
+        if !entry.command.allows_delayed_writes() {
+            partition.write_back(state);
+        }
         state.begin_attempt(earlier);
         if partition.rehearse(state, index, &entry).is_ok() {
             state.allow_waiting();
