@@ -50,7 +50,7 @@ class Shares(unittest.TestCase):
         self.assert_others_are_served({"success": [COUNT]})
 
     def test_expensive_entries_delay_no_renewal_of_their_keyspace(self) -> None:
-        all_exist = {"key": encoded("key/2"), "range_end": encoded("key/4"), "target": "VERSION", "result": "GREATER", "version": 0}
+        all_exist = {"key": encoded("key/"), "range_end": encoded("key0"), "target": "VERSION", "result": "GREATER", "version": 0}
         self.assert_others_are_served({"compare": [all_exist], "success": puts(0)[:1]})
 
     def test_a_mass_expiry_finishes_during_an_overload(self) -> None:
