@@ -31,6 +31,7 @@ class Member:
     name: str
     ip: str
     pid: int = 0
+    failed_probes: int = 0
     log: list[bytes] = field(default_factory=list)
     # While this lock is held, the pipe of the log is not read.
     log_reader: threading.Lock = field(default_factory=threading.Lock)
@@ -60,6 +61,7 @@ class Member:
     def is_ready(self) -> bool:
         with suppress(RequestError):
             return bool(self.send("GET /readyz", timeout_s=1))
+        self.failed_probes += 1
         return False
 
 

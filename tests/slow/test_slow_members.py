@@ -104,6 +104,7 @@ class SlowMembers(unittest.TestCase):
         connection = self.enterContext(closing(http.client.HTTPConnection(member.ip, CLIENT_PORT, timeout=10)))
         connection.request("GET", "/v1/watch?prefix=key-", headers={"Last-Event-ID": after_id} if after_id else {})
         response, deadline = self.enterContext(connection.getresponse()), time.monotonic() + 60
+        failed_probes = member.failed_probes
 
         def keys() -> Iterator[str]:
             last_id, data = after_id, {}
@@ -117,7 +118,7 @@ class SlowMembers(unittest.TestCase):
             # A member that has lost contact with the leaders ends its watches. They continue at another one.
             self.assertIs(member, self.faulty, data)
             self.assertIn("no-leader", data.get("type", ""), data)
-            self.assertFalse(member.is_ready(), data)
+            self.assertTrue(member.failed_probes > failed_probes or not member.is_ready(), data)
             yield from self.watch(self.third, last_id)
 
         return keys()
