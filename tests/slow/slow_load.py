@@ -59,24 +59,29 @@ def run_load(members: list[Member], request: Callable[[Member, int], object], se
         return [result.result() for result in sent]
 
 
-def overload(members: list[Member], request: Callable[[int], tuple[str, object]], clients: int, seconds: int) -> Counter[int]:
-    """Each client repeats the request for its number without a pause. Returns the number of responses with each status."""
+def overload(
+    members: list[Member], request: Callable[[int], tuple[str, object]], clients: int, seconds: int, interval_s: float = 0
+) -> Counter[int]:
+    """Each client repeats the request for its number, at most once per interval. Returns the number of responses with each status."""
     statuses: Counter[int] = Counter()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
 
     async def repeat(number: int) -> None:
         line, content = request(number)
         body = "" if content is None else json.dumps(content)
+        await asyncio.sleep(interval_s * number / clients)
         while True:
             with suppress(OSError, EOFError):
                 reader, writer = await asyncio.open_connection(members[number % len(members)].ip, CLIENT_PORT)
                 with closing(writer):
                     while True:
+                        next_at = time.monotonic() + interval_s
                         writer.write(f"{line} HTTP/1.1\r\nhost: store\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
                         head = await reader.readuntil(b"\r\n\r\n")
                         length = re.search(rb"content-length: (\d+)", head)
                         await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
                         statuses[int(head.split()[1])] += 1
+                        await asyncio.sleep(next_at - time.monotonic())
 
     async def run() -> None:
         with suppress(TimeoutError):
