@@ -214,3 +214,17 @@ fn the_deletion_of_a_table_reads_adjacent_pages_together() {
     checkpoint(&mut cold.lane);
     assert!(cold.take_reads() < KEYS / 50);
 }
+
+#[test]
+fn a_checkpoint_that_is_not_urgent_leaves_the_pool_to_requests() {
+    for (has_request, is_urgent, uses_pool) in [(true, false, false), (true, true, true), (false, false, true)] {
+        let mut cold = Cold::new(1000, 256);
+        if has_request {
+            cold.get(&key(5));
+        }
+        cold.lane.state.read_pool().pace_checkpoint(is_urgent);
+        cold.lane.state.put(table(1), key(900), key(0));
+        checkpoint(&mut cold.lane);
+        assert_eq!(cold.lane.state.read_pool().waiting() > 0, uses_pool);
+    }
+}

@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -50,6 +50,9 @@ pub struct ReadPool {
     entry_batches: AtomicUsize,
     batches: AtomicUsize,
     blocking_reads: AtomicU64,
+    /// Whether a request has missed a page since the last tick.
+    has_requests: AtomicBool,
+    helps_checkpoint: AtomicBool,
     on_done: OnceLock<Box<dyn Fn(Need) + Send + Sync>>,
 }
 
@@ -128,6 +131,8 @@ impl Default for ReadPool {
             entry_batches: AtomicUsize::new(0),
             batches: AtomicUsize::new(0),
             blocking_reads: AtomicU64::new(0),
+            has_requests: AtomicBool::new(false),
+            helps_checkpoint: AtomicBool::new(true),
             on_done: OnceLock::new(),
         }
     }
@@ -142,6 +147,12 @@ impl ReadPool {
     /// Sets the function that wakes the lane when a fetch is done. Only the first call has an effect.
     pub fn on_done(&self, wake: Box<dyn Fn(Need) + Send + Sync>) {
         self.on_done.get_or_init(|| wake);
+    }
+
+    /// Call this with each tick. While requests read from the disk, a checkpoint that is not urgent reads only on its own thread.
+    pub fn pace_checkpoint(&self, is_urgent: bool) {
+        let has_requests = self.has_requests.swap(false, Ordering::Relaxed);
+        self.helps_checkpoint.store(is_urgent || !has_requests, Ordering::Relaxed);
     }
 
     /// Returns the number of pages for which the lane itself has waited.
@@ -309,9 +320,11 @@ impl Batch {
         !content.has_failed && content.bytes < max_bytes
     }
 
-    /// Offers the jobs to the threads.
+    /// Offers the jobs of a checkpoint to the threads.
     pub(super) fn offer(self: &Arc<Self>) {
-        self.pool.push(Arc::downgrade(self));
+        if self.pool.helps_checkpoint.load(Ordering::Relaxed) {
+            self.pool.push(Arc::downgrade(self));
+        }
     }
 
     /// Runs the jobs of a checkpoint that no thread has begun, and waits for the others.
@@ -350,7 +363,8 @@ impl Fetch for Batch {
             self.pool.entry_batches.fetch_add(1, Ordering::Relaxed);
         }
         drop(content);
-        self.offer();
+        self.pool.has_requests.fetch_or(need == Need::Request, Ordering::Relaxed);
+        self.pool.push(Arc::downgrade(&self));
     }
 
     fn is_done(&self) -> bool {

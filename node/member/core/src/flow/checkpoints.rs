@@ -18,6 +18,10 @@ use crate::time::Instant;
 
 /// Maximum age of an overlay on a full disk, or while many pages are unused. A checkpoint frees the space of deleted keys.
 const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
+/// Up to this rate of writes, a checkpoint keeps up with one read at a time.
+const CALM_BYTES_PER_MS: u128 = 32;
+/// After this time, a checkpoint is urgent in any case.
+const MAX_CALM_TIME: Duration = Duration::from_secs(30);
 
 /// The size and the age of an overlay at which a checkpoint is due.
 #[derive(Debug, Clone, Copy)]
@@ -91,6 +95,9 @@ pub(super) struct Checkpoints<D> {
     overlay_since: Instant,
     /// Written since the last checkpoint began.
     segment_bytes: usize,
+    began: Instant,
+    /// The time of the last tick, and the bytes written since then.
+    since_tick: (Instant, usize),
     /// As of the last round.
     disk: DiskState,
     is_wal_full: bool,
@@ -108,6 +115,8 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             follow_up: FollowUp::NotNeeded,
             overlay_since: now,
             segment_bytes: 0,
+            began: now,
+            since_tick: (now, 0),
             disk: DiskState::default(),
             is_wal_full: false,
         }
@@ -136,6 +145,16 @@ impl<D: CheckpointSpace> Checkpoints<D> {
     /// Counts the bytes that a round adds to the WAL.
     pub(super) fn count_round(&mut self, bytes: usize) {
         self.segment_bytes += bytes;
+        self.since_tick.1 = self.since_tick.1.saturating_add(bytes);
+    }
+
+    /// Returns whether writes may soon have to wait for the running checkpoint.
+    pub(super) fn measure_urgency(&mut self, now: Instant, state: &D::State) -> bool {
+        let (tick, bytes) = std::mem::replace(&mut self.since_tick, (now, 0));
+        bytes as u128 > CALM_BYTES_PER_MS * now.since(tick).as_millis()
+            || self.pressure(state) != Pressure::None
+            || self.disk != DiskState::Enough
+            || now.since(self.began) >= MAX_CALM_TIME
     }
 
     /// Passes the state of the disk and the pressure to the lane.
@@ -216,6 +235,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             return false;
         }
         self.stage = Stage::Running;
+        self.began = now;
         self.is_behind = false;
         self.overlay_since = now;
         self.segment_bytes = 0;

@@ -297,6 +297,11 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         self.checkpoints.is_running()
     }
 
+    /// Returns whether a running checkpoint needs parallel reads, even if that delays those of requests. Call this with each tick.
+    pub fn measure_checkpoint_urgency(&mut self, now: Instant, lane: &Lane<D::State>) -> bool {
+        self.checkpoints.measure_urgency(now, lane.state())
+    }
+
     /// Whether the disk had no space for the last checkpoint that was due.
     pub fn checkpoint_waits(&self) -> bool {
         self.checkpoints.waits_for_space()

@@ -290,3 +290,16 @@ fn a_checkpoint_waits_for_space() {
         checkpoints.check(&state);
     }
 }
+
+#[test]
+fn a_checkpoint_is_urgent_with_many_writes_or_a_full_overlay_or_after_a_long_time() {
+    let mut checkpoints = checkpoints();
+    checkpoints.update_due(Instant(0), &overlay(LIMITS.overlay_bytes));
+    assert!(checkpoints.begin(Instant(0), &overlay(LIMITS.overlay_bytes)));
+    let ticks = [(1, 1000, 1, false), (2, 40_000, 1, true), (3, 0, 1, false), (4, 0, 30_000, true), (30, 0, 1, true)];
+    for (seconds, written_bytes, overlay_bytes, is_urgent) in ticks {
+        checkpoints.count_round(written_bytes);
+        let now = Instant(0) + Duration::from_secs(seconds);
+        assert_eq!(checkpoints.measure_urgency(now, &overlay(overlay_bytes)), is_urgent, "after {seconds} s");
+    }
+}

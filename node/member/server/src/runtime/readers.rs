@@ -12,6 +12,9 @@ use std::thread;
 
 use annulus_storage::{MAX_READS, ReadPool};
 
+/// A woken reader then rarely interrupts the round that has woken it.
+const NICENESS: i32 = 5;
+
 /// Starts the first thread. All threads run until the lane is dropped.
 pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
     start_thread(lane, Arc::clone(pool), Arc::new(AtomicUsize::new(1)))
@@ -19,6 +22,8 @@ pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
 
 fn start_thread(lane: u32, pool: Arc<ReadPool>, threads: Arc<AtomicUsize>) -> io::Result<()> {
     let serve = move || {
+        // If this call fails, the thread keeps the normal priority.
+        let _ = rustix::process::setpriority_process(None, NICENESS);
         pool.serve(|| {
             let one_more = |count| (count < MAX_READS).then_some(count + 1);
             if threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()

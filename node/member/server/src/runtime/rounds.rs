@@ -249,6 +249,7 @@ impl Rounds {
         }
         self.lane.step(now, Input::Tick)?;
         self.timer.ticked(now);
+        self.lane.state().read_pool().pace_checkpoint(self.flow.measure_checkpoint_urgency(now, &self.lane));
         self.shared.update_gauges(now, self.timer.tick(), &self.lane);
         if let Some(map) = self.lane.replica(GroupId::MAP).and_then(Replica::map) {
             self.outbox.resend_map(map);
