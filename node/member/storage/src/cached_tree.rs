@@ -101,8 +101,8 @@ impl CachedTree {
             return Ok(walk.skip_page());
         } else {
             walk.visited_leaves += 1;
-            for at in first..end {
-                let (key, value) = page.key(at).zip(page.value(at)).ok_or_else(|| invalid(link))?;
+            for record in page.records(first..end.max(first)).ok_or_else(|| invalid(link))? {
+                let (key, value) = record.ok_or_else(|| invalid(link))?;
                 if (walk.visit)(key, value).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }

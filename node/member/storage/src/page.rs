@@ -7,6 +7,8 @@
 //!
 //! The bytes may be damaged, so no function here panics. `None` means that they are not a valid page.
 
+use std::ops::Range;
+
 use twox_hash::XxHash3_128;
 
 /// Size of the smallest page. The others are larger by a power of two.
@@ -145,6 +147,18 @@ impl<'a> Page<'a> {
     /// Returns a value of a leaf.
     pub(super) fn value(&self, number: usize) -> Option<&'a [u8]> {
         self.bytes.get(self.value_start(number)?..self.value_start(number + 1)?)
+    }
+
+    /// Returns keys and values of a leaf with the default layout. It is faster than a lookup of each one.
+    pub(super) fn records(self, numbers: Range<usize>) -> Option<impl Iterator<Item = Option<(&'a [u8], &'a [u8])>>> {
+        let (key_ends, value_ends) = self.bytes.get(4..4 + 8 * self.keys)?.as_chunks().0.split_at(self.keys);
+        let (mut key_start, mut value_start) = (self.key_start(numbers.start)?, self.value_start(numbers.start)?);
+        let next = move |start: &mut usize, end: &[u8; 4]| {
+            let end = u32::from_le_bytes(*end) as usize;
+            self.bytes.get(std::mem::replace(start, end)..end)
+        };
+        let ends = key_ends.get(numbers.clone())?.iter().zip(value_ends.get(numbers)?);
+        Some(ends.map(move |(key_end, value_end)| next(&mut key_start, key_end).zip(next(&mut value_start, value_end))))
     }
 
     /// Returns a child of a branch.

@@ -1,5 +1,9 @@
 //! The checksum that follows each stored value. It covers the key too, and also protects the value in the cache.
 
+use std::sync::LazyLock;
+
+use crc32fast::Hasher;
+
 /// Bytes of the checksum after each value.
 pub(super) const CHECKSUM_BYTES: usize = 4;
 
@@ -13,18 +17,18 @@ pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
 
 /// Returns the CRC-32 of a record.
 pub(super) fn checksum(key: &[u8], value: &[u8]) -> u32 {
-    // Three short updates take much longer than a copy.
-    if let Some(joined) = [0; 192].get_mut(..8 + key.len() + value.len()) {
-        joined[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
-        joined[8..][..key.len()].copy_from_slice(key);
-        joined[8 + key.len()..].copy_from_slice(value);
-        return crc32fast::hash(joined);
-    }
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&(key.len() as u64).to_le_bytes());
+    // Each update has a fixed cost, which matters in a scan of small records.
+    static AFTER_LENGTH: LazyLock<[Hasher; 256]> = LazyLock::new(|| std::array::from_fn(after_length));
+    let mut hasher = AFTER_LENGTH.get(key.len()).cloned().unwrap_or_else(|| after_length(key.len()));
     hasher.update(key);
     hasher.update(value);
     hasher.finalize()
+}
+
+fn after_length(key_bytes: usize) -> Hasher {
+    let mut hasher = Hasher::new();
+    hasher.update(&(key_bytes as u64).to_le_bytes());
+    hasher
 }
 
 /// Returns the value without its checksum, or `None` if that does not match.

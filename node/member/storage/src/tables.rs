@@ -151,10 +151,12 @@ impl StoredTable {
             if result.is_err() {
                 self.read_pieces_ahead(attempt, key, stored);
                 window -= 1;
+            } else if let Some(value) = unseal(key, stored) {
+                return visit(key, value);
             } else {
                 match self.cached_value(attempt, key, stored) {
                     Ok(value) => {
-                        large_values += usize::from(matches!(value, Cow::Owned(_)));
+                        large_values += 1;
                         return visit(key, &value);
                     }
                     Err(error) => (result, window) = (Err(error), attempt.window(large_values)),
