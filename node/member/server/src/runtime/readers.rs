@@ -14,20 +14,23 @@ use annulus_storage::{MAX_READS, ReadPool};
 
 /// A woken reader then rarely interrupts the round that has woken it.
 const NICENESS: i32 = 5;
+/// A lane may have one thread for this much of its budget for pages. The allocator keeps the freed memory of each thread apart.
+const BUDGET_BYTES_PER_THREAD: usize = 512 << 10;
+const MIN_THREADS: usize = 4;
 
 /// Starts the first thread. All threads run until the lane is dropped.
-pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
-    start_thread(lane, Arc::clone(pool), Arc::new(AtomicUsize::new(1)))
+pub(super) fn start(lane: u32, pool: &Arc<ReadPool>, budget_bytes: usize) -> io::Result<()> {
+    let threads = (budget_bytes / BUDGET_BYTES_PER_THREAD).clamp(MIN_THREADS, MAX_READS);
+    start_thread(lane, Arc::clone(pool), Arc::new(AtomicUsize::new(threads - 1)))
 }
 
-fn start_thread(lane: u32, pool: Arc<ReadPool>, threads: Arc<AtomicUsize>) -> io::Result<()> {
+fn start_thread(lane: u32, pool: Arc<ReadPool>, unstarted: Arc<AtomicUsize>) -> io::Result<()> {
     let serve = move || {
         // If this call fails, the thread keeps the normal priority.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         pool.serve(|| {
-            let one_more = |count| (count < MAX_READS).then_some(count + 1);
-            if threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
-                && let Err(error) = start_thread(lane, Arc::clone(&pool), Arc::clone(&threads))
+            if unstarted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+                && let Err(error) = start_thread(lane, Arc::clone(&pool), Arc::clone(&unstarted))
             {
                 tracing::warn!(lane, %error, "the lane can't start another thread, so fewer of its reads run in parallel");
             }
