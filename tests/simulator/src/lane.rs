@@ -73,6 +73,8 @@ pub struct LaneThreads {
     checkpoint: Option<(Frozen, Segment)>,
     inspections: Vec<Inspection>,
     running_reads: usize,
+    /// Whether a map has added or removed a replica in this round. A second map can undo that.
+    has_changed_replicas: bool,
     /// Whether a read has ended since the last round.
     has_read: bool,
     flood: Flood,
@@ -161,6 +163,7 @@ impl LaneThreads {
             checkpoint: None,
             inspections: Vec::new(),
             running_reads: 0,
+            has_changed_replicas: false,
             has_read: false,
             flood: Flood::default(),
             busy_us: 0,
@@ -298,7 +301,9 @@ impl LaneThreads {
         let blocking_reads = |lane: &Lane<LaneState>| lane.state().read_pool().blocking_reads();
         let (before, reads) = (self.lane.state().is_cold().then(|| self.tables()), blocking_reads(&self.lane));
         let output = self.run_round(now)?;
-        let has_waited = blocking_reads(&self.lane) > reads && before == Some(self.tables());
+        let has_waited = !std::mem::take(&mut self.has_changed_replicas)
+            && blocking_reads(&self.lane) > reads
+            && before == Some(self.tables());
         assert!(!has_waited, "a round has waited for the disk");
         Ok(output)
     }
@@ -386,12 +391,13 @@ impl LaneThreads {
             },
             InboxMessage::Input(input) => self.lane.step(now, input)?,
             InboxMessage::Map(map) => {
-                let (number, lanes) = (self.number, self.lanes);
+                let (number, lanes, before) = (self.number, self.lanes, self.tables());
                 let mine = |group: GroupId| group.0 % lanes == number;
                 match self.lane.map() {
                     None if map.epoch == 1 => self.lane.bootstrap(&map, mine, now)?,
                     _ => self.lane.adopt(&map, mine, now)?,
                 }
+                self.has_changed_replicas |= before != self.tables();
             }
             InboxMessage::Evict(evicted) => self.lane.evict(now, evicted),
         }
