@@ -75,7 +75,7 @@ pub use self::disk::{Disk, DiskFile, Space};
 pub use self::error::{Error, Result};
 pub use self::identity::{Identity, IdentityFile, Mark};
 pub use self::options::Options;
-pub use self::read_pool::{MAX_READS, ReadPool};
+pub use self::read_pool::ReadPool;
 pub use self::state::LaneState;
 pub use self::store_file::PacingBypass;
 pub use self::tree::pages_in_use;

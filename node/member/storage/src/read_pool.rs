@@ -27,7 +27,11 @@ use annulus_core::fetch::{Fetch, Need};
 use super::page_cache::CachedPage;
 
 /// Maximum number of reads that a lane has in flight.
-pub const MAX_READS: usize = 32;
+const MAX_READS: usize = 32;
+/// The same for the smallest lane.
+const MIN_THREADS: usize = 4;
+/// A lane may have one thread for this much of its limit. The allocator keeps the freed memory of each thread apart.
+const BYTES_PER_THREAD: usize = 512 << 10;
 const MIN_READS: usize = 2;
 /// A slow job lowers the number. A faster one raises it, unless it has not reached the device.
 const SLOW_JOB: Duration = Duration::from_millis(40);
@@ -63,7 +67,7 @@ struct Queue {
     beyond_limit: [Weak<Batch>; 2],
     idle_threads: usize,
     running: usize,
-    /// The number of reads in flight is this much below [`MAX_READS`].
+    /// This number of the threads stays idle.
     reduction: usize,
     is_closed: bool,
 }
@@ -94,16 +98,16 @@ enum Account {
 }
 
 impl Queue {
-    fn can_start(&self) -> bool {
-        !self.ready.is_empty() && self.running + self.reduction < MAX_READS
+    fn can_start(&self, threads: usize) -> bool {
+        !self.ready.is_empty() && self.running + self.reduction < threads
     }
 
     /// Returns whether one more thread may run now.
-    fn end_job(&mut self, took: Duration) -> bool {
+    fn end_job(&mut self, took: Duration, threads: usize) -> bool {
         let before = self.reduction;
         self.running -= 1;
         if took >= SLOW_JOB {
-            self.reduction = (before + 4).min(MAX_READS - MIN_READS);
+            self.reduction = (before + 4).min(threads - MIN_READS);
         } else if took >= DEVICE_JOB {
             self.reduction = before.saturating_sub(1);
         }
@@ -144,6 +148,11 @@ impl ReadPool {
         self.max_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Returns the maximum number of threads that should [serve](Self::serve).
+    pub fn threads(&self) -> usize {
+        (self.max_bytes() / BYTES_PER_THREAD).clamp(MIN_THREADS, MAX_READS)
+    }
+
     /// Sets the function that wakes the lane when a fetch is done. Only the first call has an effect.
     pub fn on_done(&self, wake: Box<dyn Fn(Need) + Send + Sync>) {
         self.on_done.get_or_init(|| wake);
@@ -173,10 +182,10 @@ impl ReadPool {
 
     /// Runs jobs until the lane is dropped. Calls `on_busy` before a job if no other thread is idle.
     pub fn serve(&self, mut on_busy: impl FnMut()) {
-        let mut queue = self.queue();
+        let (mut queue, threads) = (self.queue(), self.threads());
         loop {
             queue.idle_threads += 1;
-            let woken = self.has_work.wait_while(queue, |queue| !queue.can_start() && !queue.is_closed);
+            let woken = self.has_work.wait_while(queue, |queue| !queue.can_start(threads) && !queue.is_closed);
             queue = woken.unwrap_or_else(PoisonError::into_inner);
             queue.idle_threads -= 1;
             let (Some(batch), is_last) = (queue.ready.pop_front(), queue.idle_threads == 0) else { return };
@@ -188,7 +197,7 @@ impl ReadPool {
             let began = Instant::now();
             self.continue_batch(&batch);
             queue = self.queue();
-            if queue.end_job(began.elapsed()) {
+            if queue.end_job(began.elapsed(), threads) {
                 self.has_work.notify_one();
             }
         }

@@ -85,7 +85,7 @@ fn start_readers(lane: u32, pool: &Arc<ReadPool>, inbox: &Arc<Inbox>, max_bytes:
     let inbox = Arc::downgrade(inbox);
     pool.limit(max_bytes);
     pool.on_done(Box::new(move |need| inbox.upgrade().iter().for_each(|inbox| inbox.fetched(need))));
-    readers::start(lane, pool, max_bytes).expect("the system can start a few threads");
+    readers::start(lane, pool).expect("the system can start a few threads");
 }
 
 /// Recovers the lane and starts its threads.

@@ -10,18 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use annulus_storage::{MAX_READS, ReadPool};
+use annulus_storage::ReadPool;
 
 /// A woken reader then rarely interrupts the round that has woken it.
 const NICENESS: i32 = 5;
-/// A lane may have one thread for this much of its budget for pages. The allocator keeps the freed memory of each thread apart.
-const BUDGET_BYTES_PER_THREAD: usize = 512 << 10;
-const MIN_THREADS: usize = 4;
 
 /// Starts the first thread. All threads run until the lane is dropped.
-pub(super) fn start(lane: u32, pool: &Arc<ReadPool>, budget_bytes: usize) -> io::Result<()> {
-    let threads = (budget_bytes / BUDGET_BYTES_PER_THREAD).clamp(MIN_THREADS, MAX_READS);
-    start_thread(lane, Arc::clone(pool), Arc::new(AtomicUsize::new(threads - 1)))
+pub(super) fn start(lane: u32, pool: &Arc<ReadPool>) -> io::Result<()> {
+    start_thread(lane, Arc::clone(pool), Arc::new(AtomicUsize::new(pool.threads() - 1)))
 }
 
 fn start_thread(lane: u32, pool: Arc<ReadPool>, unstarted: Arc<AtomicUsize>) -> io::Result<()> {
