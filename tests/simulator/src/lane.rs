@@ -350,6 +350,7 @@ impl LaneThreads {
             self.lane.set_wall_clock(now.0 / 1000);
             self.inspect(now)?;
             self.lane.step(now, Input::Tick)?;
+            self.lane.state().read_pool().pace_checkpoint(self.flow.measure_checkpoint_urgency(now, &self.lane));
         }
         let output = self.end_round(now)?;
         if is_own_thread && let Some(base) = self.flow.begin_checkpoint(now, &mut self.lane) {

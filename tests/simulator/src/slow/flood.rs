@@ -19,6 +19,8 @@ const READ_TIME: Duration = Duration::from_millis(4);
 /// Scans are new work, and reads of moments are not. The two have different queues.
 const SCANS_PER_TICK: usize = 105;
 const MOMENT_READS_PER_TICK: usize = 20;
+/// The last one is the renewal.
+const REQUESTS_PER_TICK: u64 = (SCANS_PER_TICK + MOMENT_READS_PER_TICK + 1) as u64;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RENEWAL_TIME: Duration = Duration::from_millis(100);
 
@@ -50,11 +52,13 @@ impl Flood {
         if request.client == CLIENT && !request.operation.is_write() { READ_TIME } else { Duration::ZERO }
     }
 
-    /// Removes the replies to this client. Panics if a renewal is rejected or late.
+    /// Removes the replies to this client. Panics if a renewal is rejected or late, or if a scan has timed out.
     pub(crate) fn take_replies(&mut self, now: Instant, replies: &mut Vec<(RequestId, Reply)>) {
         for (id, reply) in replies.extract_if(.., |(id, _)| id.0 > FIRST_ID) {
             let is_renewal = self.renewals.remove(&id).is_some();
             assert!(!is_renewal || reply != Reply::Refused(Refusal::Busy), "a renewal is rejected");
+            let is_scan = (id.0 - FIRST_ID - 1) % REQUESTS_PER_TICK < SCANS_PER_TICK as u64;
+            assert!(!is_scan || reply != Reply::Refused(Refusal::TimedOut), "a scan gets no early rejection");
         }
         assert!(self.renewals.values().all(|sent| now.since(*sent) <= MAX_RENEWAL_TIME), "a renewal is starved");
     }
