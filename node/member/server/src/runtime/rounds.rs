@@ -99,7 +99,9 @@ impl Rounds {
             flow.serve(now, &|| timer.now(), lane, |lane, admission| executor.execute(now, lane, admission))?;
         }
         if self.timer.is_tick_due(now) {
+            let began = self.timer.now();
             self.tick(now)?;
+            self.timer.ticked(now, began..self.timer.now());
         }
         let output = self.flow.take_output(now, &|| self.timer.now(), &mut self.lane)?;
         self.dispatch(now, output);
@@ -248,7 +250,6 @@ impl Rounds {
             self.lane.set_member_levels(&self.shared.member_levels());
         }
         self.lane.step(now, Input::Tick)?;
-        self.timer.ticked(now);
         self.lane.state().read_pool().pace_checkpoint(self.flow.measure_checkpoint_urgency(now, &self.lane));
         self.shared.update_gauges(now, self.timer.tick(), &self.lane);
         if let Some(map) = self.lane.replica(GroupId::MAP).and_then(Replica::map) {
