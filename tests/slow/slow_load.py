@@ -78,7 +78,7 @@ def overload(
                         next_at = time.monotonic() + interval_s
                         writer.write(f"{line} HTTP/1.1\r\nhost: store\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
                         head = await reader.readuntil(b"\r\n\r\n")
-                        length = re.search(rb"content-length: (\d+)", head)
+                        length = re.search(rb"content-length: (\d+)", head.lower())
                         await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
                         statuses[int(head.split()[1])] += 1
                         await asyncio.sleep(next_at - time.monotonic())
