@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::checkpoint_progress::Progress;
 use super::disk::DiskFile;
 use super::page_cache::CachedPage;
 use super::read_pool::{Batch, Job};
@@ -33,7 +34,7 @@ pub(super) struct CheckpointReads {
     children: VecDeque<Arc<Batch>>,
     /// The cached pages that the transaction has read in order to change them.
     pub(super) replaced: Vec<u64>,
-    pub(super) is_committing: bool,
+    is_committing: bool,
     runs: Vec<Run>,
     last_run_bytes: usize,
     /// The run of each new page that the commit has not read yet.
@@ -43,10 +44,15 @@ pub(super) struct CheckpointReads {
 }
 
 impl CheckpointReads {
-    pub(super) fn written(&mut self, offset: u64, bytes: usize) {
+    pub(super) fn begin_commit(&mut self, progress: &Progress) {
+        self.is_committing = true;
+        progress.begin(self.run_of.len());
+    }
+
+    pub(super) fn written(&mut self, offset: u64, bytes: usize, progress: &Progress) {
         if self.is_committing {
             self.run_of.remove(&offset);
-            return;
+            return progress.committed(self.run_of.len());
         }
         if self.runs.is_empty() || self.last_run_bytes >= RUN_BYTES {
             self.runs.push(Run::new());

@@ -13,6 +13,7 @@ use redb::{Database, Error, TableDefinition, TableHandle, WriteTransaction};
 
 use super::old_pages::OldPages;
 use super::overlay::{Overlay, OverlayTable};
+use super::page::PAGE_BYTES;
 use super::pieces::is_large;
 use super::store::{Damaged, Metadata};
 use super::store_file::{Reading, StoreFile};
@@ -42,6 +43,8 @@ impl Commit<'_> {
             transaction.set_quick_repair(true);
             let damaged = self.damaged(overlay);
             self.remove_cleared(&transaction, overlay)?;
+            let changes: usize = overlay.tables.values().map(|table| table.records.len()).sum();
+            self.store.progress.begin(changes + overlay.bytes() / PAGE_BYTES as usize);
             for (table, changes) in &overlay.tables {
                 metadata.has_pieces |= self.write_table(&transaction, *table, changes)?;
             }
@@ -50,7 +53,7 @@ impl Commit<'_> {
                 continue;
             }
             metadata.write(&transaction, &damaged)?;
-            self.store.checkpoint_reads().is_committing = true;
+            self.store.checkpoint_reads().begin_commit(&self.store.progress);
             transaction.commit()?;
             self.damages.retain(|table, _| !is_cleared(overlay, *table));
             return Ok(metadata);
@@ -110,7 +113,7 @@ impl Commit<'_> {
             return Ok(false);
         }
         let name = table_name(table);
-        let writer = TableWriter::new(transaction.open_table(definition(&name))?, damage);
+        let writer = TableWriter::new(transaction.open_table(definition(&name))?, damage, &self.store.progress);
         let stored = self.tables.get(table).map(AsRef::as_ref);
         let old_pages = |selects: fn(&[u8], &[u8]) -> bool| OldPages::new(self.store, stored, changes, selects);
         let write = || writer.write(changes, self.allows_pieces.then(|| old_pages(is_large)), old_pages(|_, _| true));

@@ -201,6 +201,7 @@ fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_at_most_once() {
         checkpoint(&mut cold.lane);
         let reads = cold.take_reads();
         assert!(reads <= 3200, "{reads} reads");
+        assert!(cold.lane.state.checkpoint_progress() > annulus_core::flow::FULL_PROGRESS / 10 * 9);
         assert!(all(&cold.lane.state, table(1)) == expected);
         drop(cold);
     });

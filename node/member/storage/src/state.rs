@@ -62,6 +62,10 @@ impl LaneState {
         active + self.frozen.as_deref().map_or(0, of)
     }
 
+    pub(super) fn checkpoint_progress(&self) -> u32 {
+        self.store.progress.get()
+    }
+
     /// Whether an overlay is frozen and not yet checkpointed.
     pub fn is_frozen(&self) -> bool {
         self.frozen.is_some()
@@ -78,6 +82,7 @@ impl LaneState {
         }
         let overlay = Arc::new(std::mem::take(&mut self.active));
         self.frozen = Some(Arc::clone(&overlay));
+        self.store.progress.reset();
         Some(Frozen { overlay, allows_pieces: self.allows_pieces })
     }
 

@@ -17,6 +17,7 @@ use annulus_core::bugs::{Bug, planted};
 use redb::StorageBackend;
 use rustix::io::Errno;
 
+use super::checkpoint_progress::Progress;
 use super::checkpoint_reads::{CheckpointReads, Run, jobs_of};
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
@@ -107,6 +108,7 @@ pub(super) struct StoreFile {
     pub(super) cache: PageCache,
     pub(super) pool: Arc<ReadPool>,
     checkpoint_reads: Mutex<CheckpointReads>,
+    pub(super) progress: Progress,
     /// Path of the file, for messages.
     pub(super) path: String,
     checksums: Checksums,
@@ -186,6 +188,7 @@ impl StoreFile {
             cache: PageCache::new(cache_bytes),
             pool: Arc::default(),
             checkpoint_reads: Mutex::default(),
+            progress: Progress::default(),
             path,
             checksums: Checksums::default(),
             disk: Arc::clone(disk),
@@ -342,7 +345,7 @@ impl StoreFile {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let (mut changes, bytes) = (self.changes(), offset..offset + data.len() as u64);
         changes.written.push(offset);
-        self.checkpoint_reads().written(offset, data.len());
+        self.checkpoint_reads().written(offset, data.len(), &self.progress);
         if !self.checksums.written(offset, data) {
             return Ok(());
         }

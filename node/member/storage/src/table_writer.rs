@@ -9,6 +9,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use redb::{CursorError, Error, ReadableTable, Table};
 
+use super::checkpoint_progress::Progress;
 use super::old_pages::OldPages;
 use super::overlay::OverlayTable;
 use super::overlay_key::OverlayKey;
@@ -27,6 +28,7 @@ pub(super) struct TableWriter<'a, 'txn> {
     table: Table<'txn, &'static [u8], &'static [u8]>,
     /// Once it is set, reads return meaningless records, and the caller aborts the transaction.
     damage: Option<&'a Damage>,
+    progress: &'a Progress,
     /// The id of the pieces of each large value among the changes.
     ids: BTreeMap<&'a [u8], u64>,
     /// The pieces of values that were deleted, or replaced with small ones.
@@ -34,8 +36,12 @@ pub(super) struct TableWriter<'a, 'txn> {
 }
 
 impl<'a, 'txn> TableWriter<'a, 'txn> {
-    pub(super) fn new(table: Table<'txn, &'static [u8], &'static [u8]>, damage: Option<&'a Damage>) -> Self {
-        Self { table, damage, ids: BTreeMap::new(), unused: Vec::new() }
+    pub(super) fn new(
+        table: Table<'txn, &'static [u8], &'static [u8]>,
+        damage: Option<&'a Damage>,
+        progress: &'a Progress,
+    ) -> Self {
+        Self { table, damage, progress, ids: BTreeMap::new(), unused: Vec::new() }
     }
 
     /// Writes all changes, or stops at damage. Returns whether it has written pieces. Without `of_pieces`, values stay whole.
@@ -81,6 +87,7 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
                 }
             }
             self.ids.insert(key, id);
+            self.progress.changed(value.len() / PAGE_BYTES as usize);
         }
         if let Some(id) = next_id.filter(|_| !is_damaged(self.damage)) {
             self.table.insert(NEXT_ID_KEY, seal(NEXT_ID_KEY, &id.to_le_bytes()).as_slice())?;
@@ -105,7 +112,7 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     fn write_records(&mut self, changes: &'a OverlayTable, mut old_pages: OldPages) -> Result<(), Error> {
         let (mut changes, mut new_keys, mut pause) = (changes.records.iter(), 0, 1);
         while let Some((key, value)) = changes.next().filter(|_| !is_damaged(self.damage)) {
-            let key = &key.bytes()[..];
+            let (key, later) = (&key.bytes()[..], changes.len());
             old_pages.before(key);
             let old = match value {
                 Some(value) => self.table.insert(key, stored_form(&self.ids, key, value).as_slice())?,
@@ -118,6 +125,7 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
                 let has_run = self.insert_run(key, &mut changes)?;
                 (new_keys, pause) = (0, if has_run { 1 } else { MAX_SEARCH_PAUSE.min(2 * pause) });
             }
+            self.progress.changed(1 + later - changes.len());
         }
         Ok(())
     }

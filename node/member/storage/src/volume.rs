@@ -198,6 +198,10 @@ impl CheckpointSpace for LaneSpace {
         bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
     }
 
+    fn progress(&self, state: &LaneState) -> u32 {
+        state.checkpoint_progress()
+    }
+
     fn has_space(&mut self, state: &LaneState) -> bool {
         // The state may have changed since the last plan.
         self.plan(state);

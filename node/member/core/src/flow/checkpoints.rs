@@ -9,6 +9,11 @@
 //!
 //! - At most one checkpoint runs.
 //! - A full overlay has a checkpoint that is due, runs, or waits for space. So inputs never wait for a checkpoint that does not come.
+//!
+//! # Why writes follow the progress of a checkpoint
+//!
+//! A checkpoint that reads its pages from the disk takes longer than the next overlay needs to fill. At full speed, writes would then stop
+//! for many seconds, and fail.
 
 use std::time::Duration;
 
@@ -22,6 +27,13 @@ const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
 const CALM_BYTES_PER_MS: u128 = 32;
 /// After this time, a checkpoint is urgent in any case.
 const MAX_CALM_TIME: Duration = Duration::from_secs(30);
+/// Writes follow the progress of a checkpoint once it has run for this time.
+const PACED_FROM: Duration = Duration::from_millis(250);
+/// The progress is an estimate, so writes wait for it only this long.
+const MAX_PACED_WAIT: Duration = Duration::from_millis(400);
+
+/// The [progress](CheckpointSpace::progress) of a checkpoint that has written all its pages.
+pub const FULL_PROGRESS: u32 = 1024;
 
 /// The size and the age of an overlay at which a checkpoint is due.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +64,8 @@ pub trait CheckpointSpace {
     /// Returns the active overlay's size, for comparison with `limit`. The size is scaled up if its checkpoint could
     /// take much of the free space, so checkpoints get smaller as the disk fills.
     fn overlay_bytes(&self, state: &Self::State, limit: usize) -> usize;
+    /// Estimates how much the running checkpoint has written, from 0 to [`FULL_PROGRESS`].
+    fn progress(&self, state: &Self::State) -> u32;
     /// Returns whether the disk has space for a checkpoint of this state and for those that other lanes plan. If not,
     /// no checkpoint may start, because redb can't stop halfway.
     fn has_space(&mut self, state: &Self::State) -> bool;
@@ -65,7 +79,7 @@ pub(super) const ENTRIES_FACTOR: usize = 2;
 pub(super) struct DiskLoad {
     /// Size of the active overlay while a checkpoint runs or is due.
     pub(super) overlay_bytes: Option<usize>,
-    /// Whether the lane accepts writes again only after that checkpoint.
+    /// Whether writes wait for the progress or the end of that checkpoint.
     pub(super) pauses_writes: bool,
     /// Whether the WAL segment has reached twice its limit.
     pub(super) is_segment_full: bool,
@@ -88,7 +102,7 @@ pub(super) struct Checkpoints<D> {
     stage: Stage,
     /// As of the last round.
     is_due: bool,
-    /// The overlay became three quarters full during the last checkpoint, so the next checkpoint starts immediately.
+    /// The last checkpoint has delayed snapshots or writes, so the next one starts immediately.
     is_behind: bool,
     follow_up: FollowUp,
     /// Time since which the active overlay is not empty.
@@ -96,6 +110,8 @@ pub(super) struct Checkpoints<D> {
     /// Written since the last checkpoint began.
     segment_bytes: usize,
     began: Instant,
+    /// Time since which writes wait for the progress of the running checkpoint.
+    paced_since: Option<Instant>,
     /// The time of the last tick, and the bytes written since then.
     since_tick: (Instant, usize),
     /// As of the last round.
@@ -116,6 +132,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             overlay_since: now,
             segment_bytes: 0,
             began: now,
+            paced_since: None,
             since_tick: (now, 0),
             disk: DiskState::default(),
             is_wal_full: false,
@@ -153,6 +170,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         let (tick, bytes) = std::mem::replace(&mut self.since_tick, (now, 0));
         bytes as u128 > CALM_BYTES_PER_MS * now.since(tick).as_millis()
             || self.pressure(state) != Pressure::None
+            || self.is_behind
             || self.disk != DiskState::Enough
             || now.since(self.began) >= MAX_CALM_TIME
     }
@@ -194,7 +212,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         let is_written = self.is_running() || self.is_due && !self.waits_for_space();
         DiskLoad {
             overlay_bytes: is_written.then(|| state.overlay_bytes()),
-            pauses_writes: is_written && self.load(state) >= self.limits.overlay_bytes,
+            pauses_writes: self.paced_since.is_some() || is_written && self.load(state) >= self.limits.overlay_bytes,
             is_segment_full: self.segment_bytes >= 2 * self.segment_max_bytes,
             is_full: self.is_wal_full || self.disk == DiskState::Full,
         }
@@ -209,6 +227,17 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         }
         let scaled = self.segment_bytes as u128 * self.limits.overlay_bytes as u128 / self.segment_max_bytes as u128;
         overlay_bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
+    }
+
+    /// Decides whether the writes of the next round wait for the running checkpoint. Its progress raises the room in the overlay from a
+    /// quarter to seven eighths. The rest is for its syncs, and for the entries of other leaders.
+    pub(super) fn pace_writes(&mut self, now: Instant, state: &D::State) {
+        let eighth = self.limits.overlay_bytes as u64 / 8;
+        let room = || 2 * eighth + 5 * eighth * u64::from(self.space.progress(state)) / u64::from(FULL_PROGRESS);
+        let is_ahead = self.is_running() && now.since(self.began) >= PACED_FROM && self.load(state) as u64 > room();
+        let since = self.paced_since.unwrap_or(now);
+        self.paced_since = (is_ahead && now.since(since) < MAX_PACED_WAIT).then_some(since);
+        self.is_behind |= is_ahead;
     }
 
     /// Marks a checkpoint as due if the overlay is large or old enough.
@@ -245,6 +274,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
     pub(super) fn end(&mut self, follow_up: FollowUp) {
         assert!(self.is_running(), "only a running checkpoint ends");
         self.stage = Stage::Idle;
+        self.paced_since = None;
         self.follow_up = follow_up;
     }
 

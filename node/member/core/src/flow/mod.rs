@@ -42,7 +42,7 @@ use crate::shares::FairQueue;
 use crate::time::Instant;
 
 pub use budgets::Budgets;
-pub use checkpoints::{CheckpointSpace, FollowUp, Limits};
+pub use checkpoints::{CheckpointSpace, FULL_PROGRESS, FollowUp, Limits};
 pub use intake::{Admission, Incoming};
 pub use queued::Queued;
 
@@ -269,6 +269,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
     /// Compacts the logs if they are too large, and decides whether a checkpoint is due.
     pub fn end_round(&mut self, now: Instant, lane: &mut Lane<D::State>) {
         self.intake.end_round(lane);
+        self.checkpoints.pace_writes(now, lane.state());
         self.checkpoints.update_due(now, lane.state());
     }
 

@@ -16,7 +16,7 @@ use crate::state::{MemoryState, State, TableId};
 const PROPOSED: usize = 3000;
 const LIMITS: Limits = Limits { overlay_bytes: 40_000, overlay_age: Duration::from_secs(60) };
 
-/// Space for an overlay of this size.
+/// Space for an overlay of this size. A running checkpoint is half done.
 struct Space(usize);
 
 impl CheckpointSpace for Space {
@@ -32,6 +32,10 @@ impl CheckpointSpace for Space {
 
     fn overlay_bytes(&self, state: &MemoryState, _: usize) -> usize {
         state.overlay_bytes()
+    }
+
+    fn progress(&self, _: &MemoryState) -> u32 {
+        FULL_PROGRESS / 2
     }
 
     fn has_space(&mut self, state: &MemoryState) -> bool {
@@ -230,6 +234,27 @@ fn inputs_wait_for_room_in_the_overlay() {
     assert!(store.flow.needs_round(&store.lane));
     store.idle_round();
     assert_eq!(store.admitted, [2, 1, 3]);
+}
+
+#[test]
+fn writes_that_are_ahead_of_a_long_checkpoint_wait_but_do_not_fail() {
+    let mut store = Store::new();
+    grow(store.lane.state_mut(), LIMITS.overlay_bytes);
+    store.idle_round();
+    assert!(store.flow.begin_checkpoint(store.now, &mut store.lane).is_some());
+    store.lane.state_mut().freeze();
+    let steps = [(1, 300, 20_000, 1), (2, 0, 5000, 1), (3, 399, 0, 1), (4, 1, 0, 3)];
+    for (number, waited_ms, added_bytes, admitted) in steps {
+        store.now = store.now + Duration::from_millis(waited_ms);
+        grow(store.lane.state_mut(), added_bytes);
+        store.idle_round();
+        store.write(number, GroupId(1), put(10));
+        assert_eq!(store.admitted.len(), admitted, "after write {number}");
+    }
+    store.flow.checkpointed(FollowUp::NotNeeded);
+    store.idle_round();
+    assert!(store.flow.is_checkpoint_due());
+    assert_eq!((store.admitted, store.rejected), (vec![1, 2, 3, 4], vec![]));
 }
 
 #[test]
