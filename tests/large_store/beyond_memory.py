@@ -5,9 +5,10 @@ import sys
 import time
 from pathlib import Path
 
-from store import MIB, Member, Store
+from store import MIB, Member, Store, until
 
-SECONDS = "20"
+# Puts must last for more than one checkpoint.
+SECONDS = {"get": "15", "put": "40"}
 # Members use the kernel's cache only while ordinary reads are quick. So this delays each page that their own cache lacks.
 SLOW_DISK = """
 #include <sys/syscall.h>
@@ -39,6 +40,7 @@ def run_loads(store: Store, keys: int, disk: str) -> None:
     def total(name: str) -> float:
         return sum(member.metric(name) for member in store.members)
 
+    until("the earlier writes are in the database", lambda: total("lane_overlay_bytes") < MIB)
     # Leaderships return after a restart.
     elections = -1.0
     while elections != (elections := total("elections_total")):
@@ -47,12 +49,11 @@ def run_loads(store: Store, keys: int, disk: str) -> None:
         for flags in ([], ["--skewed"]):
             load = ["bench", "--op", operation, "--keys", str(keys), *flags]
             warm_up = store.run(*load, "--secs", "8")
-            reads, pages = total("disk_read_seconds_count"), sum(map(device_pages, store.members))
-            output = store.run(*load, "--secs", SECONDS)
-            count = output["per_second"] * int(SECONDS)
-            reads, pages = total("disk_read_seconds_count") - reads, sum(map(device_pages, store.members)) - pages
+            pages = sum(map(device_pages, store.members))
+            output = store.run(*load, "--secs", SECONDS[operation])
+            each = (sum(map(device_pages, store.members)) - pages) / output["operations"][operation]["count"]
             p99_ms = output["operations"][operation]["latency_us"]["p99"] / 1000
-            costs = f"{reads / count:.2f} waits and {pages / count:.2f} pages from the device for each"
+            costs = f"{each:.2f} pages from the device for each"
             print(f"{disk}, {operation} {flags}: {output['per_second']:.0f}/s, p99 {p99_ms:.0f} ms, {costs}", flush=True)
             if warm_up["errors"] or output["errors"]:
                 sys.exit(f"requests have failed: {warm_up['errors']}, {output['errors']}")
