@@ -31,6 +31,10 @@ const MAX_CALM_TIME: Duration = Duration::from_secs(30);
 const PACED_FROM: Duration = Duration::from_millis(250);
 /// The progress is an estimate, so writes wait for it only this long.
 const MAX_PACED_WAIT: Duration = Duration::from_millis(400);
+/// It is enough to keep the room for a rate that would fill an overlay in this time. Larger checkpoints write fewer pages for each change.
+const PACED_FILL_TIME: Duration = Duration::from_secs(32);
+/// Assumed time for the syncs at the end of a checkpoint, which are not part of its progress.
+const SYNC_TIME: Duration = Duration::from_secs(2);
 
 /// The [progress](CheckpointSpace::progress) of a checkpoint that has written all its pages.
 pub const FULL_PROGRESS: u32 = 1024;
@@ -229,12 +233,12 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         overlay_bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
     }
 
-    /// Decides whether the writes of the next round wait for the running checkpoint. Its progress raises the room in the overlay from a
-    /// quarter to seven eighths. The rest is for its syncs, and for the entries of other leaders.
+    /// Decides whether the writes of the next round wait for the running checkpoint.
     pub(super) fn pace_writes(&mut self, now: Instant, state: &D::State) {
-        let eighth = self.limits.overlay_bytes as u64 / 8;
-        let room = || 2 * eighth + 5 * eighth * u64::from(self.space.progress(state)) / u64::from(FULL_PROGRESS);
-        let is_ahead = self.is_running() && now.since(self.began) >= PACED_FROM && self.load(state) as u64 > room();
+        let age = now.since(self.began);
+        let is_ahead = self.is_running()
+            && age >= PACED_FROM
+            && self.load(state) > paced_bytes(self.limits.overlay_bytes, age, self.space.progress(state));
         let since = self.paced_since.unwrap_or(now);
         self.paced_since = (is_ahead && now.since(since) < MAX_PACED_WAIT).then_some(since);
         self.is_behind |= is_ahead;
@@ -283,4 +287,13 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         let is_full = state.overlay_bytes() >= self.limits.overlay_bytes;
         assert!(!is_full || self.is_due || self.stage != Stage::Idle, "a full overlay gets a checkpoint");
     }
+}
+
+/// Returns the size of the overlay up to which writes don't wait for a checkpoint. During the longest checkpoints, it rises from a quarter
+/// of the limit to seven eighths.
+pub(super) fn paced_bytes(limit: usize, age: Duration, progress: u32) -> usize {
+    let remaining = age * (FULL_PROGRESS - progress) / progress.max(1) + SYNC_TIME;
+    let most = PACED_FILL_TIME / 8 + PACED_FILL_TIME * 5 / 8 * (FULL_PROGRESS - progress) / FULL_PROGRESS;
+    let kept = limit as u128 * remaining.min(most).as_millis() / PACED_FILL_TIME.as_millis();
+    limit - usize::try_from(kept).expect("it is a part of the limit")
 }

@@ -243,7 +243,7 @@ fn writes_that_are_ahead_of_a_long_checkpoint_wait_but_do_not_fail() {
     store.idle_round();
     assert!(store.flow.begin_checkpoint(store.now, &mut store.lane).is_some());
     store.lane.state_mut().freeze();
-    let steps = [(1, 300, 20_000, 1), (2, 0, 5000, 1), (3, 399, 0, 1), (4, 1, 0, 3)];
+    let steps = [(1, 20_000, 20_000, 1), (2, 0, 5000, 1), (3, 399, 0, 1), (4, 1, 0, 3)];
     for (number, waited_ms, added_bytes, admitted) in steps {
         store.now = store.now + Duration::from_millis(waited_ms);
         grow(store.lane.state_mut(), added_bytes);
@@ -255,6 +255,15 @@ fn writes_that_are_ahead_of_a_long_checkpoint_wait_but_do_not_fail() {
     store.idle_round();
     assert!(store.flow.is_checkpoint_due());
     assert_eq!((store.admitted, store.rejected), (vec![1, 2, 3, 4], vec![]));
+}
+
+#[test]
+fn a_longer_checkpoint_keeps_more_room_for_later_writes() {
+    let stages = [(1, 0), (1, 2), (10, 2), (100, 2), (100, 4)];
+    let sizes = stages.map(|(seconds, quarters)| {
+        checkpoints::paced_bytes(32, Duration::from_secs(seconds), quarters * FULL_PROGRESS / 4)
+    });
+    assert_eq!(sizes, [8, 29, 20, 18, 30]);
 }
 
 #[test]
