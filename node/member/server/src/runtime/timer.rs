@@ -12,8 +12,8 @@ const STREAM_PAUSE: Duration = Duration::from_millis(2);
 /// A tick visits every replica. With thousands of them and little CPU time, ticks could follow each other and starve the requests. So a
 /// pause of this multiple of its duration follows each tick.
 const PAUSE_FACTOR: u32 = 4;
-/// Longest such pause, in tick intervals. Heartbeats wait for it.
-const MAX_PAUSE_TICKS: u32 = 2;
+/// The pause ends this number of tick intervals after the start of the round. A leader's lease then survives one lost heartbeat.
+const MAX_PERIOD_TICKS: u32 = 3;
 
 pub(super) struct Timer {
     clock: Clock,
@@ -46,7 +46,7 @@ impl Timer {
         let took = ran.end.since(ran.start);
         // A single long tick may only have lost its CPU.
         let usual = std::mem::replace(&mut self.last_tick_took, took).min(took);
-        self.next_tick = (now + self.tick).max(ran.end + (PAUSE_FACTOR * usual).min(MAX_PAUSE_TICKS * self.tick));
+        self.next_tick = (ran.end + PAUSE_FACTOR * usual).clamp(now + self.tick, now + MAX_PERIOD_TICKS * self.tick);
     }
 
     /// Returns the time for which the lane's own thread may sleep, and records its end.
@@ -73,6 +73,7 @@ mod tests {
         ticks_ms.map(|took_ms| {
             let (began, ended) = (timer.next_tick, timer.next_tick + Duration::from_millis(took_ms));
             timer.ticked(began, began..ended);
+            timer.next_tick = timer.next_tick.max(ended);
             timer.next_tick.since(ended).as_millis()
         })
     }
@@ -84,6 +85,6 @@ mod tests {
 
     #[test]
     fn long_ticks_leave_time_for_requests() {
-        assert_eq!(pauses_ms([20, 20, 60, 60]), [30, 80, 80, 100]);
+        assert_eq!(pauses_ms([20, 20, 60, 60, 200]), [30, 80, 80, 90, 0]);
     }
 }
