@@ -330,7 +330,7 @@ impl LaneThreads {
         for event in std::mem::take(&mut self.events) {
             self.event(now, event)?;
         }
-        self.flow.begin_inputs(&mut self.lane);
+        self.flow.begin_inputs(now, &mut self.lane);
         while let Some(admission) = self.flow.release(&self.lane) {
             self.execute(now, admission)?;
         }

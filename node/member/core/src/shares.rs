@@ -113,6 +113,11 @@ impl Place {
         Self { party, sender: Sender { client, is_new_work }, since: now, until }
     }
 
+    /// Returns the time at which the request expires.
+    pub(crate) fn until(self) -> Instant {
+        self.until
+    }
+
     /// Ends the wait after this time at the latest.
     pub(crate) fn within(self, time: Duration) -> Self {
         Self { until: self.until.min(self.since + time), ..self }

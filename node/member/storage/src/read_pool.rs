@@ -26,14 +26,14 @@ use annulus_core::fetch::{Fetch, Need};
 
 use super::page_cache::CachedPage;
 
-/// Maximum number of reads that a lane has in flight.
-const MAX_READS: usize = 32;
-/// The same for the smallest lane.
+/// Limits on the number of a lane's threads. Each has one read in flight.
+const MAX_THREADS: usize = 32;
 const MIN_THREADS: usize = 4;
 /// A lane may have one thread for this much of its limit. The allocator keeps the freed memory of each thread apart.
 const BYTES_PER_THREAD: usize = 512 << 10;
+/// Minimum number of reads that may be in flight.
 const MIN_READS: usize = 2;
-/// A slow job lowers the number. A faster one raises it, unless it has not reached the device.
+/// A slow job lowers the number of reads. A faster one raises it, unless it has not reached the device.
 const SLOW_JOB: Duration = Duration::from_millis(40);
 const DEVICE_JOB: Duration = Duration::from_micros(50);
 /// A batch may hold this much, whatever the others hold. It is enough for one small record.
@@ -150,7 +150,7 @@ impl ReadPool {
 
     /// Returns the maximum number of threads that should [serve](Self::serve).
     pub fn threads(&self) -> usize {
-        (self.max_bytes() / BYTES_PER_THREAD).clamp(MIN_THREADS, MAX_READS)
+        (self.max_bytes() / BYTES_PER_THREAD).clamp(MIN_THREADS, MAX_THREADS)
     }
 
     /// Sets the function that wakes the lane when a fetch is done. Only the first call has an effect.

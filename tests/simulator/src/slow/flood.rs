@@ -19,7 +19,7 @@ const READ_TIME: Duration = Duration::from_millis(4);
 /// Scans are new work, and reads of moments are not. The two have different queues.
 const SCANS_PER_TICK: usize = 105;
 const MOMENT_READS_PER_TICK: usize = 20;
-/// The last one is the renewal.
+/// A renewal follows the reads.
 const REQUESTS_PER_TICK: u64 = (SCANS_PER_TICK + MOMENT_READS_PER_TICK + 1) as u64;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RENEWAL_TIME: Duration = Duration::from_millis(100);

@@ -29,12 +29,12 @@ const CALM_BYTES_PER_MS: u128 = 32;
 const MAX_CALM_TIME: Duration = Duration::from_secs(30);
 /// Writes follow the progress of a checkpoint once it has run for this time.
 const PACED_FROM: Duration = Duration::from_millis(250);
-/// The progress is an estimate, so writes wait for it only this long.
-const MAX_PACED_WAIT: Duration = Duration::from_millis(400);
-/// It is enough to keep the room for a rate that would fill an overlay in this time. Larger checkpoints write fewer pages for each change.
+/// Writes are not slowed below the rate that fills an overlay in this time, unless the checkpoint needs even longer.
 const PACED_FILL_TIME: Duration = Duration::from_secs(32);
 /// Assumed time for the syncs at the end of a checkpoint, which are not part of its progress.
 const SYNC_TIME: Duration = Duration::from_secs(2);
+/// Less progress says little about the duration, because a checkpoint also begins with a sync.
+const MIN_PROGRESS: u32 = FULL_PROGRESS / 8;
 
 /// The [progress](CheckpointSpace::progress) of a checkpoint that has written all its pages.
 pub const FULL_PROGRESS: u32 = 1024;
@@ -83,8 +83,10 @@ pub(super) const ENTRIES_FACTOR: usize = 2;
 pub(super) struct DiskLoad {
     /// Size of the active overlay while a checkpoint runs or is due.
     pub(super) overlay_bytes: Option<usize>,
-    /// Whether writes wait for the progress or the end of that checkpoint.
+    /// Whether the lane accepts writes again only after that checkpoint.
     pub(super) pauses_writes: bool,
+    /// Whether writes are ahead of its progress.
+    pub(super) paces_writes: bool,
     /// Whether the WAL segment has reached twice its limit.
     pub(super) is_segment_full: bool,
     /// A full disk rejects writes, so they don't wait.
@@ -106,7 +108,7 @@ pub(super) struct Checkpoints<D> {
     stage: Stage,
     /// As of the last round.
     is_due: bool,
-    /// The last checkpoint has delayed snapshots or writes, so the next one starts immediately.
+    /// The overlay has used three quarters of its room during the last checkpoint, so the next checkpoint starts immediately.
     is_behind: bool,
     follow_up: FollowUp,
     /// Time since which the active overlay is not empty.
@@ -114,8 +116,8 @@ pub(super) struct Checkpoints<D> {
     /// Written since the last checkpoint began.
     segment_bytes: usize,
     began: Instant,
-    /// Time since which writes wait for the progress of the running checkpoint.
-    paced_since: Option<Instant>,
+    /// The part of the overlay that writes may use by now.
+    room_bytes: usize,
     /// The time of the last tick, and the bytes written since then.
     since_tick: (Instant, usize),
     /// As of the last round.
@@ -136,7 +138,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             overlay_since: now,
             segment_bytes: 0,
             began: now,
-            paced_since: None,
+            room_bytes: limits.overlay_bytes,
             since_tick: (now, 0),
             disk: DiskState::default(),
             is_wal_full: false,
@@ -173,8 +175,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
     pub(super) fn measure_urgency(&mut self, now: Instant, state: &D::State) -> bool {
         let (tick, bytes) = std::mem::replace(&mut self.since_tick, (now, 0));
         bytes as u128 > CALM_BYTES_PER_MS * now.since(tick).as_millis()
-            || self.pressure(state) != Pressure::None
-            || self.is_behind
+            || self.pressure(state) >= Pressure::RefuseWrites
             || self.disk != DiskState::Enough
             || now.since(self.began) >= MAX_CALM_TIME
     }
@@ -190,7 +191,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         lane.set_pressure(pressure);
     }
 
-    /// Returns the pressure of an overlay that fills during a checkpoint. Snapshots wait from three quarters of the limit. Writes are
+    /// Returns the pressure of an overlay that fills during a checkpoint. Snapshots wait from three quarters of its room. Writes are
     /// rejected at the limit, and log entries at twice the limit. During a checkpoint, `intake` delays both before the lane sees them.
     pub(super) fn pressure(&self, state: &D::State) -> Pressure {
         let (bytes, limit) = (state.overlay_bytes(), self.limits.overlay_bytes);
@@ -200,7 +201,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             Stage::WaitsForSpace => bytes,
             Stage::Running => self.load(state),
         };
-        if load < limit / 4 * 3 {
+        if load < self.room_bytes / 4 * 3 {
             Pressure::None
         } else if load < limit {
             Pressure::HoldSnapshots
@@ -216,7 +217,8 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         let is_written = self.is_running() || self.is_due && !self.waits_for_space();
         DiskLoad {
             overlay_bytes: is_written.then(|| state.overlay_bytes()),
-            pauses_writes: self.paced_since.is_some() || is_written && self.load(state) >= self.limits.overlay_bytes,
+            pauses_writes: is_written && self.load(state) >= self.limits.overlay_bytes,
+            paces_writes: self.is_running() && self.load(state) >= self.room_bytes,
             is_segment_full: self.segment_bytes >= 2 * self.segment_max_bytes,
             is_full: self.is_wal_full || self.disk == DiskState::Full,
         }
@@ -233,15 +235,12 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         overlay_bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
     }
 
-    /// Decides whether the writes of the next round wait for the running checkpoint.
+    /// Adjusts the room in the overlay to the progress of the running checkpoint.
     pub(super) fn pace_writes(&mut self, now: Instant, state: &D::State) {
         let age = now.since(self.began);
-        let is_ahead = self.is_running()
-            && age >= PACED_FROM
-            && self.load(state) > paced_bytes(self.limits.overlay_bytes, age, self.space.progress(state));
-        let since = self.paced_since.unwrap_or(now);
-        self.paced_since = (is_ahead && now.since(since) < MAX_PACED_WAIT).then_some(since);
-        self.is_behind |= is_ahead;
+        if self.is_running() && age >= PACED_FROM {
+            self.room_bytes = paced_bytes(self.limits.overlay_bytes, age, self.space.progress(state));
+        }
     }
 
     /// Marks a checkpoint as due if the overlay is large or old enough.
@@ -278,7 +277,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
     pub(super) fn end(&mut self, follow_up: FollowUp) {
         assert!(self.is_running(), "only a running checkpoint ends");
         self.stage = Stage::Idle;
-        self.paced_since = None;
+        self.room_bytes = self.limits.overlay_bytes;
         self.follow_up = follow_up;
     }
 
@@ -292,8 +291,8 @@ impl<D: CheckpointSpace> Checkpoints<D> {
 /// Returns the size of the overlay up to which writes don't wait for a checkpoint. During the longest checkpoints, it rises from a quarter
 /// of the limit to seven eighths.
 pub(super) fn paced_bytes(limit: usize, age: Duration, progress: u32) -> usize {
-    let remaining = age * (FULL_PROGRESS - progress) / progress.max(1) + SYNC_TIME;
-    let most = PACED_FILL_TIME / 8 + PACED_FILL_TIME * 5 / 8 * (FULL_PROGRESS - progress) / FULL_PROGRESS;
-    let kept = limit as u128 * remaining.min(most).as_millis() / PACED_FILL_TIME.as_millis();
+    let remaining = age * (FULL_PROGRESS - progress) / progress.max(MIN_PROGRESS) + SYNC_TIME;
+    let longest = PACED_FILL_TIME / 8 + PACED_FILL_TIME * 5 / 8 * (FULL_PROGRESS - progress) / FULL_PROGRESS;
+    let kept = limit as u128 * remaining.min(longest).as_millis() / PACED_FILL_TIME.as_millis();
     limit - usize::try_from(kept).expect("it is a part of the limit")
 }

@@ -10,6 +10,8 @@
 //! Both kinds also wait while the changes that follow a running checkpoint have reached their limit. The budgets count entries, not
 //! requests, because an entry stays in memory after its request has timed out. `queued` limits the inputs that wait.
 //!
+//! Before that limit, writes follow the progress of a long checkpoint. That alone never rejects a write.
+//!
 //! Writes and deletes in a keyspace also wait while their leader is behind with earlier ones. That keeps the log short for renewals.
 //! Waiting writes continue by [fair shares](crate::shares). Appends also wait while many committed entries wait for their pages.
 //!
@@ -45,6 +47,8 @@ use crate::time::Instant;
 
 /// A write is rejected after it has waited for this time, or for half of its timeout.
 const MAX_WAIT: Duration = Duration::from_secs(1);
+/// The progress of a checkpoint is an estimate, so a write waits for it only this long.
+const MAX_PACED_WAIT: Duration = Duration::from_millis(400);
 /// The logs are measured after this many written bytes. Measuring them in each round would slow down small rounds.
 const MEASURE_EVERY_BYTES: usize = 256 * 1024;
 
@@ -83,6 +87,9 @@ pub(super) struct Intake<R> {
     /// A group that is behind has its own queue, so that it delays no other one. No queue is empty.
     writes: BTreeMap<Option<GroupId>, FairQueue<WaitingWrite<R>>>,
     appends: VecDeque<WaitingAppend>,
+    /// From this time, the waiting writes ignore the progress of the checkpoint, until none is left.
+    paced_until: Option<Instant>,
+    is_overdue: bool,
     /// Upper bound on the unapplied entries of the groups led here.
     proposed_bytes: usize,
     /// Upper bound on the unapplied entries of all groups.
@@ -119,6 +126,8 @@ impl<R: Copy> Intake<R> {
             queued,
             writes: BTreeMap::new(),
             appends: VecDeque::new(),
+            paced_until: None,
+            is_overdue: false,
             proposed_bytes: 0,
             unapplied_bytes: 0,
             cold_bytes: 0,
@@ -134,6 +143,11 @@ impl<R: Copy> Intake<R> {
     /// Whether any input waits.
     pub(super) fn has_waiting(&self) -> bool {
         !self.writes.is_empty() || !self.appends.is_empty()
+    }
+
+    pub(super) fn begin_inputs(&mut self, now: Instant) {
+        self.paced_until.take_if(|_| self.writes.is_empty());
+        self.is_overdue = self.paced_until.is_some_and(|until| until <= now);
     }
 
     /// Returns the size of the inputs that wait.
@@ -168,6 +182,8 @@ impl<R: Copy> Intake<R> {
                     self.queued.remove_writes(bytes);
                     return Some(Admission::Rejected(request.reply_to, Refusal::Busy));
                 }
+                let until = place.within(MAX_PACED_WAIT).until();
+                self.paced_until = Some(self.paced_until.map_or(until, |earlier| earlier.min(until)));
                 queue.push(place, WaitingWrite { request, bytes });
                 return None;
             }
@@ -260,7 +276,8 @@ impl<R: Copy> Intake<R> {
         let Some(replica) = lane.replica(request.group).filter(|replica| replica.leads() && !disk.is_full) else {
             return true;
         };
-        if disk.pauses_writes || is_behind(replica, &request.operation) || self.waits_for_checkpoint(disk) {
+        let is_paused = disk.pauses_writes || disk.paces_writes && !self.is_overdue;
+        if is_paused || is_behind(replica, &request.operation) || self.waits_for_checkpoint(disk) {
             return false;
         }
         let Budgets { proposed, unapplied, .. } = self.budgets;

@@ -128,7 +128,8 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
     }
 
     /// Measures the load by which the inputs of this round are admitted.
-    pub fn begin_inputs(&mut self, lane: &mut Lane<D::State>) {
+    pub fn begin_inputs(&mut self, now: Instant, lane: &mut Lane<D::State>) {
+        self.intake.begin_inputs(now);
         if self.intake.has_waiting() {
             // If a checkpoint has just ended, the lane must no longer reject inputs.
             self.checkpoints.apply_backpressure(lane);
@@ -300,7 +301,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
 
     /// Returns whether a running checkpoint needs parallel reads, even if that delays those of requests. Call this with each tick.
     pub fn measure_checkpoint_urgency(&mut self, now: Instant, lane: &Lane<D::State>) -> bool {
-        self.checkpoints.measure_urgency(now, lane.state())
+        self.checkpoints.measure_urgency(now, lane.state()) || self.intake.has_waiting() || lane.has_waiting_chunks()
     }
 
     /// Whether the disk had no space for the last checkpoint that was due.

@@ -95,7 +95,7 @@ impl Store {
     }
 
     fn round(&mut self, input: impl FnOnce(&mut Self) -> Option<Admission<u64>>) {
-        self.flow.begin_inputs(&mut self.lane);
+        self.flow.begin_inputs(self.now, &mut self.lane);
         while let Some(admission) = self.flow.release(&self.lane) {
             self.execute(admission);
         }
@@ -243,7 +243,7 @@ fn writes_that_are_ahead_of_a_long_checkpoint_wait_but_do_not_fail() {
     store.idle_round();
     assert!(store.flow.begin_checkpoint(store.now, &mut store.lane).is_some());
     store.lane.state_mut().freeze();
-    let steps = [(1, 20_000, 20_000, 1), (2, 0, 5000, 1), (3, 399, 0, 1), (4, 1, 0, 3)];
+    let steps = [(1, 20_000, 20_000, 1), (2, 0, 5000, 1), (3, 399, 0, 1), (4, 1, 0, 3), (5, 900, 0, 4)];
     for (number, waited_ms, added_bytes, admitted) in steps {
         store.now = store.now + Duration::from_millis(waited_ms);
         grow(store.lane.state_mut(), added_bytes);
@@ -254,16 +254,16 @@ fn writes_that_are_ahead_of_a_long_checkpoint_wait_but_do_not_fail() {
     store.flow.checkpointed(FollowUp::NotNeeded);
     store.idle_round();
     assert!(store.flow.is_checkpoint_due());
-    assert_eq!((store.admitted, store.rejected), (vec![1, 2, 3, 4], vec![]));
+    assert_eq!((store.admitted, store.rejected), (vec![1, 2, 3, 4, 5], vec![]));
 }
 
 #[test]
 fn a_longer_checkpoint_keeps_more_room_for_later_writes() {
-    let stages = [(1, 0), (1, 2), (10, 2), (100, 2), (100, 4)];
+    let stages = [(1, 0), (10, 0), (1, 2), (10, 2), (100, 2), (100, 4)];
     let sizes = stages.map(|(seconds, quarters)| {
         checkpoints::paced_bytes(32, Duration::from_secs(seconds), quarters * FULL_PROGRESS / 4)
     });
-    assert_eq!(sizes, [8, 29, 20, 18, 30]);
+    assert_eq!(sizes, [22, 8, 29, 20, 18, 30]);
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn a_checkpoint_is_urgent_with_many_writes_or_a_full_overlay_or_after_a_long_tim
     let mut checkpoints = checkpoints();
     checkpoints.update_due(Instant(0), &overlay(LIMITS.overlay_bytes));
     assert!(checkpoints.begin(Instant(0), &overlay(LIMITS.overlay_bytes)));
-    let ticks = [(1, 1000, 1, false), (2, 40_000, 1, true), (3, 0, 1, false), (4, 0, 30_000, true), (30, 0, 1, true)];
+    let ticks = [(1, 1000, 1, false), (2, 40_000, 1, true), (3, 0, 1, false), (4, 0, 40_000, true), (30, 0, 1, true)];
     for (seconds, written_bytes, overlay_bytes, is_urgent) in ticks {
         checkpoints.count_round(written_bytes);
         let now = Instant(0) + Duration::from_secs(seconds);

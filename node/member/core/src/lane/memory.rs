@@ -52,6 +52,11 @@ impl<S: State> Lane<S> {
         }
     }
 
+    /// Whether snapshots wait for a checkpoint.
+    pub(crate) fn has_waiting_chunks(&self) -> bool {
+        !self.waiting_chunks.is_empty()
+    }
+
     /// Limits the unacknowledged snapshot chunks for each member. One snapshot can use half of `bytes`.
     pub fn limit_snapshot_chunks(&mut self, bytes: usize) {
         self.round.pace.max_unacknowledged_bytes = bytes.max(2);

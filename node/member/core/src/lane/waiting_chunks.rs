@@ -25,6 +25,11 @@ pub struct WaitingChunks {
 }
 
 impl WaitingChunks {
+    /// Whether no chunk waits.
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
     /// Adds a chunk, unless it is a duplicate or the queue is full. Removes chunks of earlier streams to the same
     /// replica, because their sender has abandoned them.
     pub fn push(&mut self, from: MemberId, group: GroupId, chunk: Chunk) {

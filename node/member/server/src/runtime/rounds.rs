@@ -85,7 +85,7 @@ impl Rounds {
         for event in events {
             self.event(now, event)?;
         }
-        self.flow.begin_inputs(&mut self.lane);
+        self.flow.begin_inputs(now, &mut self.lane);
         while let Some(admission) = self.flow.release(&self.lane) {
             self.execute(now, admission)?;
         }
