@@ -81,6 +81,8 @@ def overload(
                         length = re.search(rb"content-length: (\d+)", head.lower())
                         await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
                         statuses[int(head.split()[1])] += 1
+                        if head.split()[1] == b"429" and b"retry-after" not in head:
+                            raise AssertionError(f"a rejection has no Retry-After: {head!r}")
                         await asyncio.sleep(next_at - time.monotonic())
 
     async def run() -> None:

@@ -16,6 +16,7 @@ RECOVERY_S = 5
 QUICK_S = 0.5
 READ_MS = 20
 COLD_KEYS = 600
+LONG_RANGE_BATCHES = 200
 LEASES = 3000
 EXPIRY_S = 10
 
@@ -52,6 +53,15 @@ class Shares(unittest.TestCase):
     def test_expensive_entries_delay_no_renewal_of_their_keyspace(self) -> None:
         all_exist = {"key": encoded("key/"), "range_end": encoded("key0"), "target": "VERSION", "result": "GREATER", "version": 0}
         self.assert_others_are_served({"compare": [all_exist], "success": puts(0)[:1]})
+
+    def test_a_follower_rejects_the_long_ranges_that_it_has_no_time_for(self) -> None:
+        leader, follower, _ = self.enterContext(annulus())
+        for batch in range(LONG_RANGE_BATCHES):
+            leader.send("POST /v3/kv/txn", {"success": puts(batch)}, timeout_s=10)
+        statuses = overload([follower], lambda _: ("POST /v3/kv/txn", {"success": [COUNT] * 4}), 2 * CLIENTS, 2 * LOAD_S)
+        self.assertEqual(set(statuses), {HTTPStatus.OK, HTTPStatus.TOO_MANY_REQUESTS})
+        self.assertGreater(statuses[HTTPStatus.TOO_MANY_REQUESTS], 4 * CLIENTS)
+        until("the store recovers", lambda: follower.send("POST /v3/kv/txn", {"success": [COUNT]}, timeout_s=1), RECOVERY_S)
 
     def test_a_mass_expiry_finishes_during_an_overload(self) -> None:
         members = self.start_with_many_keys()

@@ -8,7 +8,7 @@ use annulus_http::{Exchange, Response};
 
 use super::activity::Running;
 use super::call::Call;
-use super::reader::Reader;
+use super::reader::{Reader, wait_for_turn};
 use super::requests::Requests;
 use crate::http::admission::visit::Visit;
 use crate::router::Router;
@@ -32,6 +32,7 @@ pub(super) async fn handle<R: Router>(
     }?;
     requests.reserve(memory_bytes)?;
     let is_write = txn.writes();
+    let turn = if !is_write && txn.single_keys().is_none() { wait_for_turn(call, false).await? } else { None };
     let running = Running::start(visit, &txn);
     let response = call.submit(Request::txn(call.name.clone(), txn, consistency)).await;
     running.finish(response.as_ref().map(|response| &response.result));
@@ -40,11 +41,12 @@ pub(super) async fn handle<R: Router>(
     if shape.is_only_header() {
         return call.respond(&HeaderResponse { header });
     }
-    let (results, reader) = results(call, consistency, shape, outcome)?;
+    let (results, mut reader) = results(call, consistency, shape, outcome)?;
     if results.is_complete() {
         return Ok(reader.respond(results.into_bytes(call.format, header)));
     }
     exchange.end_turn();
+    reader.turn = if is_write || turn.is_some() { turn } else { wait_for_turn(call, true).await? };
     Box::pin(respond_with_pages(results, reader, call.format, header)).await.map_err(|status| late(is_write, status))
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use annulus_etcd::messages::Empty;
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
 use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, Response, upload};
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::request::Parts;
 use http::{Request, Version};
 use hyper::body::Incoming;
@@ -59,7 +59,11 @@ pub(crate) async fn respond<R: Router>(
         connection.replace_place(place);
     }
     let http_status = result.as_ref().map_or_else(|status| status.code.http().0, |response| response.status().as_u16());
-    let response = result.unwrap_or_else(|status| status.to_response(received.format, method).map(Body::from));
+    let is_overloaded = result.as_ref().is_err_and(|status| *status == Status::TOO_MANY_REQUESTS);
+    let mut response = result.unwrap_or_else(|status| status.to_response(received.format, method).map(Body::from));
+    if is_overloaded {
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    }
     let mut closes = exchange.fault().is_some();
     if let Some(body) = &mut received.body {
         closes = closes || !Box::pin(upload::skip(&parts, body)).await;

@@ -13,10 +13,13 @@ use annulus_core::partition::keyspace::Name;
 use annulus_http::{Quota, Reservation};
 use prometheus_client::metrics::gauge::Gauge;
 
+use super::range_turns::RangeTurns;
+
 /// The quotas that all I/O threads share.
 #[derive(Debug)]
 pub(crate) struct Quotas {
     pub(crate) streams: Quota,
+    pub(crate) ranges: RangeTurns,
     bodies: Quota,
     /// The keyspaces with large responses. Each [`Share`] has a strong reference.
     busy: Mutex<BTreeMap<Name, Weak<()>>>,
@@ -31,7 +34,12 @@ pub(crate) struct Share {
 
 impl Quotas {
     pub(crate) fn new(streams: usize, bodies: Quota) -> Self {
-        Self { streams: Quota::new(streams, Gauge::default()), bodies, busy: Mutex::default() }
+        Self {
+            streams: Quota::new(streams, Gauge::default()),
+            ranges: RangeTurns::default(),
+            bodies,
+            busy: Mutex::default(),
+        }
     }
 
     /// Starts a large response, if there is room.

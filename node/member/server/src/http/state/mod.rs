@@ -8,6 +8,7 @@ pub(super) mod keyspace_feeds;
 pub(super) mod limits;
 pub(super) mod lock_lookups;
 pub(super) mod port;
+mod range_turns;
 pub(super) mod resources;
 pub(super) mod watch_hub;
 mod watchdog;
