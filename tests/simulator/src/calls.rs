@@ -39,6 +39,8 @@ pub(crate) struct Call {
     pub(crate) route: Option<Route>,
     /// The recipient of the current attempt. `None` during a backoff.
     pub(crate) target: Option<MemberId>,
+    /// Whether an attempt had an unknown outcome.
+    pub(crate) may_be_applied: bool,
 }
 
 /// The recipient of a call's final reply.

@@ -57,7 +57,10 @@ impl Member {
         let deadline = self.clock_at(env.events.now()) + timeout;
         let route = to.is_none().then(|| Route::new(group, &operation, deadline));
         let started_us = env.events.now();
-        self.send_attempt(Call { caller, group, operation, deadline, started_us, route, target: to }, env);
+        self.send_attempt(
+            Call { caller, group, operation, deadline, started_us, route, target: to, may_be_applied: false },
+            env,
+        );
     }
 
     fn send_attempt(&mut self, mut call: Call, env: &mut Environment) {
@@ -123,10 +126,13 @@ impl Member {
         let Some(target) = calls.open.get_mut(&attempt).and_then(|call| call.target.take()) else { return };
         let mut call = calls.open.remove(&attempt).expect("the call is open");
         let Some(route) = &mut call.route else { return self.deliver(call.caller, reply, env) };
+        call.may_be_applied |= matches!(reply, Reply::OutcomeUnknown(_));
         let next = route.on_reply(target, reply, calls, || now);
         route.check();
         match next {
             Next::Reply(reply) => {
+                let is_rejected = matches!(reply, Reply::Refused(_));
+                assert!(!(is_rejected && call.may_be_applied), "a write that may be applied is reported as rejected");
                 self.check_progress(&call, &reply, env);
                 self.deliver(call.caller, reply, env);
             }
