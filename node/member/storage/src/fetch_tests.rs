@@ -1,7 +1,8 @@
 //! Counts the reads of attempts, fetches and checkpoints in a lane that is larger than its cache.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, Barrier, mpsc};
+use std::time::Duration;
 
 use annulus_core::fetch::{Attempts, Fetch, Need};
 use annulus_core::map::level::SUPPORTED;
@@ -9,6 +10,7 @@ use annulus_core::state::{Error as StateError, State};
 use bytes::Bytes;
 
 use super::memory_disk::MemoryDisk;
+use super::read_pool::{Batch, Job};
 use super::tests::{all, checkpoint, table};
 use super::*;
 
@@ -205,6 +207,26 @@ fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_at_most_once() {
         assert!(all(&cold.lane.state, table(1)) == expected);
         drop(cold);
     });
+}
+
+#[test]
+fn jobs_that_arrive_together_run_at_the_same_time() {
+    let serve = |pool: Arc<ReadPool>| std::thread::spawn(move || pool.serve(|| {}));
+    for _ in 0..100 {
+        // Each round has a new pool, because a slow job would lower the number of reads.
+        let pool = Arc::new(ReadPool::default());
+        (0..pool.threads()).for_each(|_| drop(serve(Arc::clone(&pool))));
+        let (all_run, (sender, ended)) = (Arc::new(Barrier::new(pool.threads())), mpsc::channel());
+        let start = |_| {
+            let (batch, all_run, sender) = (Batch::new(&pool), Arc::clone(&all_run), sender.clone());
+            batch.add_jobs(std::iter::once::<Job>(Box::new(move |_| sender.send(all_run.wait()).unwrap())));
+            batch
+        };
+        let batches: Vec<_> = (0..pool.threads()).map(start).collect();
+        batches.iter().for_each(Batch::offer);
+        assert!(batches.iter().all(|_| ended.recv_timeout(Duration::from_secs(30)).is_ok()));
+        pool.close();
+    }
 }
 
 #[test]

@@ -66,6 +66,8 @@ struct Queue {
     deferred: [Vec<Weak<Batch>>; 2],
     beyond_limit: [Weak<Batch>; 2],
     idle_threads: usize,
+    /// Whether an idle thread was woken, and has not run yet.
+    is_waking: bool,
     running: usize,
     /// This number of the threads stays idle.
     reduction: usize,
@@ -102,16 +104,13 @@ impl Queue {
         !self.ready.is_empty() && self.running + self.reduction < threads
     }
 
-    /// Returns whether one more thread may run now.
-    fn end_job(&mut self, took: Duration, threads: usize) -> bool {
-        let before = self.reduction;
+    fn end_job(&mut self, took: Duration, threads: usize) {
         self.running -= 1;
         if took >= SLOW_JOB {
-            self.reduction = (before + 4).min(threads - MIN_READS);
+            self.reduction = (self.reduction + 4).min(threads - MIN_READS);
         } else if took >= DEVICE_JOB {
-            self.reduction = before.saturating_sub(1);
+            self.reduction = self.reduction.saturating_sub(1);
         }
-        self.reduction < before
     }
 }
 
@@ -184,22 +183,22 @@ impl ReadPool {
     pub fn serve(&self, mut on_busy: impl FnMut()) {
         let (mut queue, threads) = (self.queue(), self.threads());
         loop {
-            queue.idle_threads += 1;
-            let woken = self.has_work.wait_while(queue, |queue| !queue.can_start(threads) && !queue.is_closed);
-            queue = woken.unwrap_or_else(PoisonError::into_inner);
-            queue.idle_threads -= 1;
+            while !queue.can_start(threads) && !queue.is_closed {
+                queue.idle_threads += 1;
+                queue = self.has_work.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                queue.idle_threads -= 1;
+                queue.is_waking = false;
+            }
             let (Some(batch), is_last) = (queue.ready.pop_front(), queue.idle_threads == 0) else { return };
             queue.running += 1;
-            drop(queue);
+            self.wake_next(queue);
             if is_last {
                 on_busy();
             }
             let began = Instant::now();
             self.continue_batch(&batch);
             queue = self.queue();
-            if queue.end_job(began.elapsed(), threads) {
-                self.has_work.notify_one();
-            }
+            queue.end_job(began.elapsed(), threads);
         }
     }
 
@@ -268,9 +267,14 @@ impl ReadPool {
             queue.ready.retain(|batch| batch.strong_count() > 0);
         }
         queue.ready.push_back(batch);
-        let has_idle = queue.idle_threads > 0;
-        drop(queue);
-        if has_idle {
+        self.wake_next(queue);
+    }
+
+    /// Wakes one thread, which wakes the next before its job. While CPUs are scarce, threads that end a job take most of the others.
+    fn wake_next(&self, mut queue: MutexGuard<'_, Queue>) {
+        if queue.idle_threads > 0 && !queue.is_waking && queue.can_start(self.threads()) {
+            queue.is_waking = true;
+            drop(queue);
             self.has_work.notify_one();
         }
     }
