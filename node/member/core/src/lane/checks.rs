@@ -31,7 +31,7 @@ impl<S: State> Lane<S> {
     pub(super) fn tick_checks(&mut self, now: Instant) {
         let Self { replicas, round, dirty, is_dirty, schedule, .. } = self;
         let mut counted = if schedule.counts { 0 } else { COUNTED_BYTES_PER_TICK };
-        let (mut checks, mut checked_bytes, mut is_urgent) = (0, 0, false);
+        let (mut leaders, mut checks, mut checked_bytes, mut is_urgent) = (0, 0, 0, false);
         for replica in replicas.iter_mut().flatten().filter(|replica| replica.leads()) {
             if counted < COUNTED_BYTES_PER_TICK
                 && round.pace.allows(now, Purpose::Background)
@@ -42,14 +42,17 @@ impl<S: State> Lane<S> {
                 counted += bytes.max(MIN_COUNTED_BYTES);
                 mark(dirty, is_dirty, replica.group());
             }
+            leaders += 1;
             is_urgent |= replica.wants_urgent_check();
             if replica.is_checking() {
                 (checks, checked_bytes) = (checks + 1, checked_bytes + replica.bytes());
             }
         }
-        let interval = schedule.regular.filter(|(_, from)| now >= *from && !is_urgent).map(|(interval, _)| interval);
+        let mut interval = schedule.regular_interval(now, leaders).filter(|_| !is_urgent);
         for replica in replicas.iter_mut().flatten().filter(|replica| replica.leads()) {
             if checks < MAX_CHECKS && checked_bytes < MAX_CHECKED_BYTES && replica.start_check(now, interval) {
+                schedule.last_check = Some(now);
+                interval = interval.and(schedule.regular_interval(now, leaders));
                 (checks, checked_bytes) = (checks + 1, checked_bytes + replica.bytes());
                 mark(dirty, is_dirty, replica.group());
             }

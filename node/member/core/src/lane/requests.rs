@@ -29,6 +29,7 @@ impl<S: State> Lane<S> {
         let Some(ColdRequest { group, caller, operation, fetch, confirmed_in, .. }) = self.cold.take_done() else {
             return Ok(());
         };
+        self.schedule.last_fetch = Some(now);
         self.attempt(now, group, caller, operation, Earlier { fetch: Some(fetch), confirmed_in })
     }
 
