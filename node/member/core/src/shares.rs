@@ -109,7 +109,7 @@ impl Place {
         let is_urgent = operation.is_urgent() && !planted(Bug::RenewalStarved);
         let party = Party { is_urgent, is_keyspace: keyspace.is_some(), name: keyspace.unwrap_or(client) };
         let is_new_work = operation.is_new_work();
-        let until = if is_new_work { now + MAX_WAIT.min(deadline.since(now) / 2) } else { deadline };
+        let until = if is_new_work { now + max_wait(deadline.since(now)) } else { deadline };
         Self { party, sender: Sender { client, is_new_work }, since: now, until }
     }
 
@@ -284,6 +284,11 @@ impl<T> Contents for VecDeque<T> {
     fn is_empty(&self) -> bool {
         Self::is_empty(self)
     }
+}
+
+/// Returns the time for which new work with this timeout may wait in a queue.
+pub fn max_wait(timeout: Duration) -> Duration {
+    MAX_WAIT.min(timeout / 2)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use annulus_http::{Exchange, Response};
 
 use super::activity::Running;
 use super::call::Call;
-use super::reader::{Reader, wait_for_turn};
+use super::reader::{Reader, wait_for_permit};
 use super::requests::Requests;
 use crate::http::admission::visit::Visit;
 use crate::router::Router;
@@ -32,7 +32,7 @@ pub(super) async fn handle<R: Router>(
     }?;
     requests.reserve(memory_bytes)?;
     let is_write = txn.writes();
-    let turn = if !is_write && txn.single_keys().is_none() { wait_for_turn(call, false).await? } else { None };
+    let permit = if !is_write && txn.single_keys().is_none() { wait_for_permit(call, false).await? } else { None };
     let running = Running::start(visit, &txn);
     let response = call.submit(Request::txn(call.name.clone(), txn, consistency)).await;
     running.finish(response.as_ref().map(|response| &response.result));
@@ -46,7 +46,7 @@ pub(super) async fn handle<R: Router>(
         return Ok(reader.respond(results.into_bytes(call.format, header)));
     }
     exchange.end_turn();
-    reader.turn = if is_write || turn.is_some() { turn } else { wait_for_turn(call, true).await? };
+    reader.permit = if is_write || permit.is_some() { permit } else { wait_for_permit(call, true).await? };
     Box::pin(respond_with_pages(results, reader, call.format, header)).await.map_err(|status| late(is_write, status))
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{self, Output, PAGE_BYTES, Read, Request, Scan};
+use annulus_core::shares::max_wait;
 use annulus_etcd::{Parts, Source, Status};
 use annulus_http::{Body, Response};
 use bytes::Bytes;
@@ -26,8 +27,6 @@ const UNCOUNTED_BYTES: usize = 96 * 1024;
 const PAGING_BYTES: usize = 6 * PAGE_BYTES;
 /// Interval at which a response checks for free memory.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(5);
-/// A range is rejected after it has waited this long for its turn, or for half of its timeout.
-const MAX_TURN_WAIT: Duration = Duration::from_secs(2);
 /// Size of the pieces of a body. A client that reads one within the write timeout makes progress.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The queue of a response has room for a page, so that the lane reads the next page while this one is sent.
@@ -39,7 +38,7 @@ pub(super) struct Reader<R> {
     consistency: Consistency,
     share: Option<Share>,
     /// It ends before any wait that a slow client could extend.
-    pub(super) turn: Option<OwnedSemaphorePermit>,
+    pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A part of a body, which keeps the memory of its response reserved until it is sent.
@@ -56,7 +55,7 @@ impl AsRef<[u8]> for Part {
 
 impl<R: Router> Reader<R> {
     pub(super) fn new(call: &Call<R>, consistency: Consistency) -> Self {
-        Self { call: call.clone(), consistency, share: None, turn: None }
+        Self { call: call.clone(), consistency, share: None, permit: None }
     }
 
     /// Reserves memory without waiting. A response that `will_read` gets enough to finish, so that responses don't wait for each other.
@@ -83,7 +82,7 @@ impl<R: Router> Reader<R> {
 
     /// Returns the response, and starts a task that reads its parts. An error aborts the body.
     pub(super) fn stream(mut self, parts: Parts) -> Response {
-        self.turn = None;
+        self.permit = None;
         let (format, (sender, mut receiver)) = (self.call.format, mpsc::channel(QUEUED_PIECES));
         client_tasks::spawn(async move {
             let share = Arc::default();
@@ -134,7 +133,7 @@ impl<R: Router> Source for Reader<R> {
     async fn reserve(&mut self, bytes: usize) -> Result<(), Status> {
         let deadline = Instant::now() + self.call.at_most(self.call.edge.resources.limits.write_timeout / 2);
         while !self.try_reserve(bytes, true) {
-            self.turn = None;
+            self.permit = None;
             if Instant::now() >= deadline {
                 return Err(errors::out_of_memory(&self.call.edge.resources));
             }
@@ -144,8 +143,8 @@ impl<R: Router> Source for Reader<R> {
     }
 }
 
-/// Waits until the client may read another range. Returns `None` if it needs no turn.
-pub(super) async fn wait_for_turn<R: Router>(
+/// Waits until the client may read another range. Returns `None` if it needs no permit.
+pub(super) async fn wait_for_permit<R: Router>(
     call: &Call<R>,
     has_pages: bool,
 ) -> Result<Option<OwnedSemaphorePermit>, Status> {
@@ -154,6 +153,6 @@ pub(super) async fn wait_for_turn<R: Router>(
         return Ok(None);
     };
     // Boxed, because most calls don't wait.
-    let turn = Box::pin(timeout(MAX_TURN_WAIT.min(call.timeout() / 2), queue.acquire_owned())).await;
-    turn.map(Result::ok).map_err(|_| errors::of_reply(resources, &Reply::Refused(Refusal::Busy)))
+    let permit = Box::pin(timeout(max_wait(call.timeout()), queue.acquire_owned())).await;
+    permit.map(Result::ok).map_err(|_| errors::of_reply(resources, &Reply::Refused(Refusal::Busy)))
 }

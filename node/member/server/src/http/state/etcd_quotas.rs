@@ -13,13 +13,13 @@ use annulus_core::partition::keyspace::Name;
 use annulus_http::{Quota, Reservation};
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::range_turns::RangeTurns;
+use super::range_permits::RangePermits;
 
 /// The quotas that all I/O threads share.
 #[derive(Debug)]
 pub(crate) struct Quotas {
     pub(crate) streams: Quota,
-    pub(crate) ranges: RangeTurns,
+    pub(crate) ranges: RangePermits,
     bodies: Quota,
     /// The keyspaces with large responses. Each [`Share`] has a strong reference.
     busy: Mutex<BTreeMap<Name, Weak<()>>>,
@@ -36,7 +36,7 @@ impl Quotas {
     pub(crate) fn new(streams: usize, bodies: Quota) -> Self {
         Self {
             streams: Quota::new(streams, Gauge::default()),
-            ranges: RangeTurns::default(),
+            ranges: RangePermits::default(),
             bodies,
             busy: Mutex::default(),
         }

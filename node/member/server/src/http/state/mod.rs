@@ -8,7 +8,7 @@ pub(super) mod keyspace_feeds;
 pub(super) mod limits;
 pub(super) mod lock_lookups;
 pub(super) mod port;
-mod range_turns;
+mod range_permits;
 pub(super) mod resources;
 pub(super) mod watch_hub;
 mod watchdog;

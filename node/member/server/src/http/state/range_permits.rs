@@ -16,9 +16,9 @@ const RANGES_PER_CLIENT: usize = 32;
 
 /// The queue of each client of each keyspace. It ends with its last range.
 #[derive(Debug, Default)]
-pub(crate) struct RangeTurns(Mutex<BTreeMap<(Name, Client), Weak<Semaphore>>>);
+pub(crate) struct RangePermits(Mutex<BTreeMap<(Name, Client), Weak<Semaphore>>>);
 
-impl RangeTurns {
+impl RangePermits {
     /// Returns the queue of a client. Only a range that `has_pages` starts one.
     pub(crate) fn queue(&self, keyspace: &Name, client: Client, has_pages: bool) -> Option<Arc<Semaphore>> {
         let (mut queues, key) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), (keyspace.clone(), client));
