@@ -80,11 +80,11 @@ pub(crate) struct FairQueue<T> {
 /// One level of the queue.
 #[derive(Debug)]
 struct Turns<K, V> {
-    /// Each user with the sum of its costs.
+    /// Each user with its total cost.
     users: BTreeMap<K, (Duration, V)>,
     /// Those that wait.
     order: BTreeSet<(Duration, K)>,
-    /// The highest sum at which a turn has begun. A user that was idle continues from here.
+    /// The highest total cost at which a user was served. A user that was idle continues from here.
     clock: Duration,
 }
 
@@ -159,7 +159,7 @@ impl<T> FairQueue<T> {
         self.len += 1;
     }
 
-    /// Returns the request that has the next turn.
+    /// Returns the request that is served next.
     pub(crate) fn first(&self) -> Option<&T> {
         self.parties.first()?.first()?.front().map(|(_, request)| request)
     }

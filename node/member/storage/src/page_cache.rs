@@ -1,7 +1,7 @@
 //! The cache of a lane's pages. No I/O.
 //!
 //! ```text
-//!  leaf ───▶ new ──used again──▶ reused        A page that was not used since its last turn leaves at the front of its queue.
+//!  leaf ───▶ new ──used again──▶ reused        At the front of its queue, a page leaves unless it was used on the way.
 //!  branch ─▶ branches
 //! ```
 //!

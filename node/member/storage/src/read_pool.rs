@@ -211,7 +211,7 @@ impl ReadPool {
         self.blocking_reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether there is room for pages that no work needs yet.
+    /// Whether there is memory for pages that no work needs yet.
     pub(super) fn may_read_ahead(&self) -> bool {
         self.has_room(Account::Entries, 2) && self.entry_batches.load(Ordering::Relaxed) < MAX_BATCHES_AHEAD
     }

@@ -108,7 +108,7 @@ pub(super) struct Checkpoints<D> {
     stage: Stage,
     /// As of the last round.
     is_due: bool,
-    /// The overlay has used three quarters of its room during the last checkpoint, so the next checkpoint starts immediately.
+    /// The overlay has reached three quarters of its allowed size during the last checkpoint, so the next checkpoint starts immediately.
     is_behind: bool,
     follow_up: FollowUp,
     /// Time since which the active overlay is not empty.
@@ -117,7 +117,7 @@ pub(super) struct Checkpoints<D> {
     segment_bytes: usize,
     began: Instant,
     /// The part of the overlay that writes may use by now.
-    room_bytes: usize,
+    allowed_bytes: usize,
     /// The time of the last tick, and the bytes written since then.
     since_tick: (Instant, usize),
     /// As of the last round.
@@ -138,7 +138,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             overlay_since: now,
             segment_bytes: 0,
             began: now,
-            room_bytes: limits.overlay_bytes,
+            allowed_bytes: limits.overlay_bytes,
             since_tick: (now, 0),
             disk: DiskState::default(),
             is_wal_full: false,
@@ -191,7 +191,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         lane.set_pressure(pressure);
     }
 
-    /// Returns the pressure of an overlay that fills during a checkpoint. Snapshots wait from three quarters of its room. Writes are
+    /// Returns the pressure of an overlay that fills during a checkpoint. Snapshots wait from three quarters of its allowed size. Writes are
     /// rejected at the limit, and log entries at twice the limit. During a checkpoint, `intake` delays both before the lane sees them.
     pub(super) fn pressure(&self, state: &D::State) -> Pressure {
         let (bytes, limit) = (state.overlay_bytes(), self.limits.overlay_bytes);
@@ -201,7 +201,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             Stage::WaitsForSpace => bytes,
             Stage::Running => self.load(state),
         };
-        if load < self.room_bytes / 4 * 3 {
+        if load < self.allowed_bytes / 4 * 3 {
             Pressure::None
         } else if load < limit {
             Pressure::HoldSnapshots
@@ -218,7 +218,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         DiskLoad {
             overlay_bytes: is_written.then(|| state.overlay_bytes()),
             pauses_writes: is_written && self.load(state) >= self.limits.overlay_bytes,
-            paces_writes: self.is_running() && self.load(state) >= self.room_bytes,
+            paces_writes: self.is_running() && self.load(state) >= self.allowed_bytes,
             is_segment_full: self.segment_bytes >= 2 * self.segment_max_bytes,
             is_full: self.is_wal_full || self.disk == DiskState::Full,
         }
@@ -235,11 +235,11 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         overlay_bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
     }
 
-    /// Adjusts the room in the overlay to the progress of the running checkpoint.
+    /// Adjusts the allowed size of the overlay to the progress of the running checkpoint.
     pub(super) fn pace_writes(&mut self, now: Instant, state: &D::State) {
         let age = now.since(self.began);
         if self.is_running() && age >= PACED_FROM {
-            self.room_bytes = paced_bytes(self.limits.overlay_bytes, age, self.space.progress(state));
+            self.allowed_bytes = paced_bytes(self.limits.overlay_bytes, age, self.space.progress(state));
         }
     }
 
@@ -277,7 +277,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
     pub(super) fn end(&mut self, follow_up: FollowUp) {
         assert!(self.is_running(), "only a running checkpoint ends");
         self.stage = Stage::Idle;
-        self.room_bytes = self.limits.overlay_bytes;
+        self.allowed_bytes = self.limits.overlay_bytes;
         self.follow_up = follow_up;
     }
 
@@ -289,7 +289,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
 }
 
 /// Returns the size of the overlay up to which writes don't wait for a checkpoint. During the longest checkpoints, it rises from a quarter
-/// of the limit to seven eighths.
+/// of the limit to 15/16.
 pub(super) fn paced_bytes(limit: usize, age: Duration, progress: u32) -> usize {
     let remaining = age * (FULL_PROGRESS - progress) / progress.max(MIN_PROGRESS) + SYNC_TIME;
     let longest = PACED_FILL_TIME / 8 + PACED_FILL_TIME * 5 / 8 * (FULL_PROGRESS - progress) / FULL_PROGRESS;

@@ -209,7 +209,7 @@ impl<R: Copy> Intake<R> {
         Some(Admission::Message { from, message })
     }
 
-    /// Removes the next waiting input that has room now.
+    /// Removes the next waiting input that fits now.
     pub(super) fn release(&mut self, lane: &Lane<impl State>, disk: DiskLoad) -> Option<Admission<R>> {
         if let Some(queue) = self.queue_with_room(lane, disk) {
             let write = self.writes.get_mut(&queue)?.serve(|write| {
@@ -253,7 +253,7 @@ impl<R: Copy> Intake<R> {
         rejections
     }
 
-    /// Returns the key of a queue whose next write has room.
+    /// Returns the key of a queue whose next write fits.
     fn queue_with_room(&self, lane: &Lane<impl State>, disk: DiskLoad) -> Option<Option<GroupId>> {
         let has_room = |write: &WaitingWrite<R>| self.has_room_for_write(&write.request, write.bytes, true, lane, disk);
         self.writes.iter().find(|(_, queue)| queue.first().is_some_and(has_room)).map(|(key, _)| *key)

@@ -57,7 +57,7 @@ const MIN_COST: Duration = Duration::from_micros(1);
 /// The flow control of one lane. `R` is the destination of a reply.
 pub struct FlowControl<D, R> {
     queued: Arc<Queued>,
-    /// The requests that wait for their turn.
+    /// The requests that wait for the lane's time.
     requests: FairQueue<Incoming<R>>,
     /// Those whose clients have disconnected since the last slice.
     cancelled: BTreeSet<R>,
@@ -151,7 +151,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         rejections
     }
 
-    /// Lets a new request wait for its turn. Returns its rejection if its client has too many others.
+    /// Queues a new request. Returns its rejection if its client has too many others.
     pub fn enqueue(&mut self, now: Instant, request: Incoming<R>) -> Option<Admission<R>> {
         let place = request.place(now);
         if !self.requests.has_room(place) {
@@ -204,7 +204,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         Ok(delayed)
     }
 
-    /// Whether requests wait for their turn.
+    /// Whether requests are queued.
     pub fn has_requests(&self) -> bool {
         !self.requests.is_empty()
     }
@@ -214,7 +214,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         Admission::Rejected(request.reply_to, refusal)
     }
 
-    /// Admits or rejects a request whose turn has come. Returns `None` if it waits for memory.
+    /// Admits or rejects a request that has left the queue. Returns `None` if it waits for memory.
     fn admit_request(&mut self, now: Instant, lane: &Lane<D::State>, request: Incoming<R>) -> Option<Admission<R>> {
         // Its sender has stopped waiting. Such reads would keep the lane busy long after an overload.
         if now >= request.deadline + REPLY_GRACE && !request.operation.is_write() {

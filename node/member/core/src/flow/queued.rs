@@ -77,12 +77,12 @@ impl Queued {
         });
     }
 
-    /// Counts a request. Returns `false` for a write without room, which the caller rejects.
+    /// Counts a request. Returns `false` for a write that does not fit, which the caller rejects.
     pub fn add_request(&self, operation: &Operation) -> bool {
         payload::of_write(operation).is_none_or(|bytes| self.writes.add(bytes))
     }
 
-    /// Counts a message. Returns `false` for an append without room. The caller drops it, and its leader sends it again.
+    /// Counts a message. Returns `false` for an append that does not fit. The caller drops it, and its leader sends it again.
     pub fn add_message(&self, message: &PeerMessage) -> bool {
         payload::of_append(message).is_none_or(|bytes| self.appends.add(bytes))
     }
@@ -97,7 +97,7 @@ impl Queued {
         self.appends.remove(bytes);
     }
 
-    /// Whether writes use the room that only small ones may use.
+    /// Whether writes use the memory that only small ones may use.
     pub(super) fn has_many_writes(&self) -> bool {
         self.writes.used.load(Ordering::Relaxed) > self.writes.limit
     }

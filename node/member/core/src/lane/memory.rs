@@ -22,7 +22,7 @@ impl<S: State> Lane<S> {
                 && self.replicas().any(|replica| replica.can_continue(&self.state, self.overlay_limit))
     }
 
-    /// Adds the replicas with work left to the round. Their order rotates with each tick, because the overlay may have room for only some of them.
+    /// Adds the replicas with work left to the round. Their order rotates with each tick, because only some of them may fit into the overlay.
     pub(super) fn continue_backlogs(&mut self) {
         self.round.overlay_limit = self.overlay_limit;
         if !self.has_work_left {

@@ -175,7 +175,7 @@ impl Replica {
         }
     }
 
-    /// Applies the entries that this round has room and time for.
+    /// Applies the entries that this round has memory and time for.
     fn apply(&mut self, cx: &mut Context, slice: &mut Slice) -> Result<(), Error> {
         let first_index = self.node.applied().index;
         while self.records.can_apply_in_round(cx, &self.node) && self.records.has_time(slice) {

@@ -111,7 +111,7 @@ impl Round {
         self.cold.push(ColdRequest { group, caller, operation, fetch, confirmed_in, has_started });
     }
 
-    /// Makes room for the usual output of `groups` replicas. Messages are large, so growing lists would copy much.
+    /// Reserves memory for the usual output of `groups` replicas. Messages are large, so growing lists would copy much.
     pub(crate) fn reserve(&mut self, groups: usize) {
         self.sends.reserve(2 * groups);
         self.gated.reserve(groups);

@@ -330,7 +330,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Returns the refusal of a request that has waited too long for its turn.
+    /// Returns the refusal of a request that has waited too long in a queue.
     pub(crate) fn after_wait(now: Instant, deadline: Instant) -> Self {
         if deadline <= now { Self::TimedOut } else { Self::Busy }
     }

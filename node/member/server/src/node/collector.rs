@@ -70,7 +70,7 @@ const COUNTERS: [LaneMetric; 6] = [
     ("lane_blocking_reads", "Reads of the disk for which a whole round has waited", |lane| {
         lane.blocking_reads.load(Ordering::Relaxed)
     }),
-    ("lane_dropped_requests", "Requests that the lane has rejected or dropped before their turn", |lane| {
+    ("lane_dropped_requests", "Requests that the lane has rejected or dropped without running them", |lane| {
         lane.dropped_requests.load(Ordering::Relaxed)
     }),
     ("lane_written_rounds", "Rounds that wrote to the write-ahead log", |lane| {

@@ -57,7 +57,7 @@ impl DiskQueues {
     }
 
     pub(super) fn inspect(&self, inspection: Inspection) {
-        // The queue has room for all replicas, and the thread empties it several times a second.
+        // The queue has capacity for all replicas, and the thread empties it several times a second.
         let _ = self.inspections.send(inspection);
     }
 

@@ -131,7 +131,7 @@ impl Links {
         self.enqueue(path, member, frame, 0)
     }
 
-    /// Like [`Self::send`], for a request. Requests leave room for urgent ones, and both leave room for heartbeats.
+    /// Like [`Self::send`], for a request. Requests leave capacity for urgent ones, and both leave capacity for heartbeats.
     pub fn forward(&self, member: MemberId, frame: Bytes, is_urgent: bool) -> bool {
         self.enqueue(self.path_to(member), member, frame, QUEUE_FRAMES / if is_urgent { 4 } else { 2 })
     }

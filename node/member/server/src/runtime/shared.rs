@@ -90,7 +90,7 @@ pub struct LaneGauges {
     pub checkpoints: AtomicU64,
     /// Reads of the disk for which a round has waited.
     pub blocking_reads: AtomicU64,
-    /// Requests that were rejected or dropped before their turn.
+    /// Requests that were rejected or dropped before they ran.
     pub dropped_requests: AtomicU64,
     /// Size of the records that checks have read.
     pub checked_bytes: AtomicU64,

@@ -12,7 +12,7 @@ const STREAM_PAUSE: Duration = Duration::from_millis(2);
 /// A tick visits every replica. With thousands of them and little CPU time, ticks could follow each other and starve the requests. So a
 /// pause of this multiple of its duration follows each tick.
 const PAUSE_FACTOR: u32 = 4;
-/// The pause ends this number of tick intervals after the start of the round. A leader's lease then survives one lost heartbeat.
+/// The pause ends this number of tick intervals after the start of the round, at the latest. A leader's lease then survives one lost heartbeat.
 const MAX_PERIOD_TICKS: u32 = 3;
 
 pub(super) struct Timer {

@@ -327,6 +327,6 @@ impl Leadership {
 
 /// Returns the `priority` of a heartbeat response. It reports whether the follower accepts the leadership, and how full its disk is.
 pub fn response_priority(disk: DiskState, declines: bool, has_backlog: bool) -> i64 {
-    // The field has room for one reason. A leader already avoids a follower whose disk is fuller.
+    // The field holds only one reason. A leader already avoids a follower whose disk is fuller.
     if declines || has_backlog && disk == DiskState::Enough { -1 } else { disk.to_priority() }
 }

@@ -60,7 +60,7 @@ impl Backlog {
         self.last_index
     }
 
-    /// Whether the overlay has room for the next entry.
+    /// Whether the next entry fits into the overlay.
     pub(super) fn has_room(&self, state: &dyn State, overlay_limit: usize, partition: Option<&Partition>) -> bool {
         match self.has_expanded {
             true => state.overlay_bytes() < overlay_limit,

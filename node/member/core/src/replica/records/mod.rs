@@ -321,7 +321,7 @@ impl Records {
         self.next_fetch(node).is_some_and(|fetch| !fetch.is_done())
     }
 
-    /// Whether there is a next entry that waits neither for its pages nor for room in the overlay.
+    /// Whether there is a next entry that waits neither for its pages nor for a checkpoint.
     pub fn can_apply(&self, node: &Node, state: &dyn State, overlay_limit: usize) -> bool {
         self.has_backlog(node)
             && !self.waits_for_pages(node)

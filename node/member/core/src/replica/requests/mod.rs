@@ -174,7 +174,7 @@ impl Requests {
         (self.has_ready_read(node) && slice.admits()).then(|| self.reads.pop_confirmed())?
     }
 
-    /// Whether a confirmed read waits only for its turn.
+    /// Whether a confirmed read waits only for the lane's time.
     pub fn has_ready_read(&self, node: &Node) -> bool {
         self.reads.has_ready(node.applied().index)
     }
