@@ -18,10 +18,12 @@ use std::sync::Arc;
 
 /// The reads of the pages that an attempt has missed. The pages stay in memory until it is dropped.
 pub trait Fetch: Any + Debug + Send + Sync {
-    /// Starts the reads. The runtime starts a round when they are done.
+    /// Starts the reads. The runtime starts a round when they are done, unless they are for a later entry.
     fn start(self: Arc<Self>, need: Need);
     /// Whether all reads have ended.
     fn is_done(&self) -> bool;
+    /// Returns whether the caller must wait. If so, the runtime starts a round when the reads are done, whatever their purpose.
+    fn must_wait(&self) -> bool;
 }
 
 /// The purpose of a fetch, which decides what happens while the memory for fetched pages is used up.

@@ -174,6 +174,18 @@ fn beyond_the_limit_only_small_fetches_and_one_large_fetch_of_each_kind_continue
 }
 
 #[test]
+fn the_pages_of_a_later_entry_start_a_round_only_if_the_lane_waits_for_them() {
+    for (need, waits, rounds) in [(Need::LaterEntry, false, 0), (Need::LaterEntry, true, 1), (Need::Entry, false, 1)] {
+        let (cold, (wake, wakes)) = (Cold::new(1000, 256), mpsc::channel());
+        cold.lane.state.read_pool().on_done(Box::new(move |need| wake.send(need).unwrap()));
+        let fetch = cold.fetch([key(5)], need);
+        assert!(!waits || fetch.must_wait());
+        cold.run_pool();
+        assert_eq!((fetch.must_wait(), wakes.try_iter().count()), (false, rounds));
+    }
+}
+
+#[test]
 fn a_dropped_fetch_reads_nothing() {
     let cold = Cold::new(1000, 256);
     cold.take_reads();

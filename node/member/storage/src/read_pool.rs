@@ -79,6 +79,8 @@ pub(super) struct Batch {
     pool: Arc<ReadPool>,
     content: Mutex<Content>,
     unfinished: AtomicUsize,
+    /// The lane sets this and then reads `unfinished`. The last job does the opposite, so one of them sees the other's change.
+    is_awaited: AtomicBool,
     has_finished: Condvar,
 }
 
@@ -287,8 +289,8 @@ impl ReadPool {
 impl Batch {
     pub(super) fn new(pool: &Arc<ReadPool>) -> Arc<Self> {
         pool.batches.fetch_add(1, Ordering::Relaxed);
-        let (content, unfinished) = (Mutex::default(), AtomicUsize::new(0));
-        Arc::new(Self { pool: Arc::clone(pool), content, unfinished, has_finished: Condvar::new() })
+        let (content, unfinished, is_awaited, has_finished) = Default::default();
+        Arc::new(Self { pool: Arc::clone(pool), content, unfinished, is_awaited, has_finished })
     }
 
     /// Adds the jobs of another attempt.
@@ -351,7 +353,7 @@ impl Batch {
     }
 
     fn end_job(&self, need: Option<Need>) {
-        if self.unfinished.fetch_sub(1, Ordering::AcqRel) > 1 {
+        if self.unfinished.fetch_sub(1, Ordering::SeqCst) > 1 {
             return;
         }
         let Some(need) = need else {
@@ -359,7 +361,9 @@ impl Batch {
             drop(self.content());
             return self.has_finished.notify_one();
         };
-        if let Some(wake) = self.pool.on_done.get() {
+        // Most entries have their pages before they are committed.
+        let needs_round = need != Need::LaterEntry || self.is_awaited.load(Ordering::SeqCst);
+        if let Some(wake) = self.pool.on_done.get().filter(|_| needs_round) {
             wake(need);
         }
     }
@@ -381,7 +385,12 @@ impl Fetch for Batch {
     }
 
     fn is_done(&self) -> bool {
-        self.unfinished.load(Ordering::Acquire) == 0
+        self.unfinished.load(Ordering::SeqCst) == 0
+    }
+
+    fn must_wait(&self) -> bool {
+        self.is_awaited.store(true, Ordering::SeqCst);
+        !self.is_done()
     }
 }
 

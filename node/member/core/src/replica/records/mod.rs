@@ -316,9 +316,9 @@ impl Records {
         self.read_ahead.of(node.applied().index + 1)
     }
 
-    /// Whether the pages of the next entry are being read.
+    /// Whether the pages of the next entry are being read. If so, their arrival starts a round.
     pub fn waits_for_pages(&self, node: &Node) -> bool {
-        self.next_fetch(node).is_some_and(|fetch| !fetch.is_done())
+        self.next_fetch(node).is_some_and(Fetch::must_wait)
     }
 
     /// Whether there is a next entry that waits neither for its pages nor for a checkpoint.
