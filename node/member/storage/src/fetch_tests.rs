@@ -108,6 +108,22 @@ fn after_a_scan_a_get_needs_one_read_and_a_busy_key_needs_none() {
 }
 
 #[test]
+fn a_key_that_becomes_busy_enters_a_cache_that_is_full_of_reused_pages() {
+    let (cold, mut others) = (Cold::new(KEYS, 256), scattered(1400).skip(1));
+    for other in others.by_ref().take(300) {
+        cold.get(&other);
+        assert_eq!(cold.get(&other), 1);
+    }
+    // The queue of new leaves has 16 pages.
+    let get_after_others = |_| {
+        assert!(others.by_ref().take(30).all(|other| cold.get(&other) <= 2));
+        cold.get(&key(0))
+    };
+    let attempts: Vec<_> = (0..20).map(get_after_others).collect();
+    assert_eq!(attempts[5..], [1; 15]);
+}
+
+#[test]
 fn the_page_below_a_new_record_can_be_fetched_before_its_deletion() {
     let (mut cold, new) = (Cold::new(KEYS, 256), Bytes::from("key-000007-new"));
     cold.lane.state.insert(table(1), new.clone(), Bytes::new());

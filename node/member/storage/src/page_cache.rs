@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  leaf ───▶ new ──used again──▶ reused        At the front of its queue, a page leaves unless it was used on the way.
+//!    └──read again soon─────────▲
 //!  branch ─▶ branches
 //! ```
 //!
@@ -44,6 +45,9 @@ struct Shard {
     /// Indexed by [`Class`].
     queues: [Queue; 3],
     last_stamp: u64,
+    /// A part of the checksum of recently evicted new leaves, in one place for each page of the shard. Under load, a leaf passes the
+    /// queue of new ones within milliseconds, so even a busy key may not be used again in time.
+    evicted: Box<[u32]>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +87,11 @@ impl CachedPage {
 impl PageCache {
     pub(super) fn new(bytes: usize) -> Self {
         let shards = 1 << (bytes / MIN_SHARD_BYTES).clamp(1, MAX_SHARDS).ilog2();
-        Self { shards: (0..shards).map(|_| Mutex::default()).collect(), shard_bytes: bytes / shards }
+        let shard_bytes = bytes / shards;
+        let shard = |_| {
+            Mutex::new(Shard { evicted: vec![0; shard_bytes / PAGE_BYTES as usize + 1].into(), ..Shard::default() })
+        };
+        Self { shards: (0..shards).map(shard).collect(), shard_bytes }
     }
 
     /// Returns a page, and counts that as a use.
@@ -100,8 +108,12 @@ impl PageCache {
     }
 
     pub(super) fn insert(&self, offset: u64, page: CachedPage) {
-        let class = if page.parsed().is_leaf { Class::New } else { Class::Branch };
-        let mut shard = self.shard(offset);
+        let (is_leaf, mut shard) = (page.parsed().is_leaf, self.shard(offset));
+        let class = match shard.evicted_place(&page) {
+            _ if !is_leaf => Class::Branch,
+            (place, fingerprint) if *place == fingerprint => Class::Reused,
+            _ => Class::New,
+        };
         shard.remove(offset, None);
         if page.bytes.len() <= self.shard_bytes {
             shard.push(offset, page, class);
@@ -121,6 +133,11 @@ impl PageCache {
 }
 
 impl Shard {
+    /// Returns the place of a page in `evicted`, and its value there.
+    fn evicted_place(&mut self, page: &CachedPage) -> (&mut u32, u32) {
+        (&mut self.evicted[(page.checksum >> 64) as usize % self.evicted.len()], page.checksum as u32)
+    }
+
     fn push(&mut self, offset: u64, page: CachedPage, class: Class) {
         self.last_stamp += 1;
         let (stamp, queue, slots) = (self.last_stamp, &mut self.queues[class as usize], &mut self.slots);
@@ -145,8 +162,12 @@ impl Shard {
             let is_long = |class: &Class| self.queues[*class as usize].bytes > max_bytes / LEAF_DIVISOR;
             let class = [Class::New, Class::Reused].into_iter().find(is_long).unwrap_or(Class::Branch);
             let (offset, stamp) = self.queues[class as usize].order.pop_front().expect("the queue has bytes");
-            if let Some(slot) = self.remove(offset, Some(stamp)).filter(|slot| slot.is_used) {
+            let Some(slot) = self.remove(offset, Some(stamp)) else { continue };
+            if slot.is_used {
                 self.push(offset, slot.page, if class == Class::New { Class::Reused } else { class });
+            } else if class == Class::New {
+                let (place, fingerprint) = self.evicted_place(&slot.page);
+                *place = fingerprint;
             }
         }
     }
