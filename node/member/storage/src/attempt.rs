@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use annulus_core::fetch::Fetch;
 
+use super::checkpoint_reads::{Run, groups};
 use super::page::Link;
 use super::page_cache::CachedPage;
 use super::read_pool::{Batch, Job, ReadPool};
@@ -24,8 +25,8 @@ pub(super) struct Attempt {
     min_window: usize,
     waits: Cell<bool>,
     held: RefCell<Option<Arc<Batch>>>,
-    /// By offset.
-    missing: RefCell<BTreeMap<u64, Job>>,
+    /// By offset and size.
+    missing: RefCell<BTreeMap<(u64, usize), Job>>,
     missing_bytes: Cell<u64>,
 }
 
@@ -77,8 +78,17 @@ impl Attempt {
     }
 
     pub(super) fn add_missing(&self, link: Link, job: impl FnOnce(&Batch) + Send + 'static) {
-        if self.has_room() && self.missing.borrow_mut().insert(link.offset, Box::new(job)).is_none() {
+        if self.has_room() && self.missing.borrow_mut().insert((link.offset, link.len()), Box::new(job)).is_none() {
             self.missing_bytes.update(|bytes| bytes + link.bytes);
+        }
+    }
+
+    /// Replaces the jobs of missing pages that are near each other with one job.
+    pub(super) fn join_missing(&self, job_of: impl Fn(Run) -> Job) {
+        let mut missing = self.missing.borrow_mut();
+        for group in groups(missing.keys().copied().collect()).into_iter().filter(|group| group.len() > 1) {
+            group.iter().for_each(|page| drop(missing.remove(page)));
+            missing.insert(group[0], job_of(group));
         }
     }
 

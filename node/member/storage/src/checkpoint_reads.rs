@@ -6,6 +6,7 @@
 //! A page from here can be outdated. The caller verifies it, like a page from the disk.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::checkpoint_progress::Progress;
@@ -20,9 +21,11 @@ const STARTED_RUNS: usize = 3;
 /// Number of runs that stay in memory. Most of their pages have left them by then.
 const KEPT_RUNS: usize = 12;
 const KEPT_BRANCHES: usize = 4;
-const MAX_JOINED_PAGES: usize = 16;
+/// Limits of a read that covers several pages. On a network disk, one more read costs about as much as the bytes of such a gap.
+const MAX_JOINED_BYTES: u64 = 128 << 10;
+const MAX_GAP_BYTES: u64 = 32 << 10;
 
-/// The offsets and sizes of pages that were written one after the other.
+/// The offsets and sizes of pages.
 pub(super) type Run = Vec<(u64, usize)>;
 
 /// The reads of one transaction.
@@ -101,23 +104,37 @@ impl CheckpointReads {
     }
 }
 
-/// Returns the jobs that read a run. Adjacent pages share one read.
-pub(super) fn jobs_of(file: &Arc<dyn DiskFile>, mut run: Run) -> Vec<Job> {
-    run.sort_unstable();
-    let job = |pages: &[(u64, usize)]| -> Job {
-        let (file, pages) = (Arc::clone(file), pages.to_vec());
-        Box::new(move |batch| {
-            let (start, mut all) = (pages[0].0, vec![0; pages.iter().map(|(_, bytes)| bytes).sum()]);
-            // After an error, redb reads the pages itself, and reports it.
-            let is_read = file.read_at(start, &mut all).is_ok();
-            for (offset, bytes) in pages.into_iter().filter(|_| is_read) {
-                let page = CachedPage::new(all[(offset - start) as usize..][..bytes].into());
-                page.into_iter().for_each(|page| batch.hold(offset, page));
-            }
-        })
-    };
-    run.chunk_by(|(offset, bytes), (next, _)| offset + *bytes as u64 == *next)
-        .flat_map(|pages| pages.chunks(MAX_JOINED_PAGES))
-        .map(job)
-        .collect()
+/// Splits pages into the groups that share one read.
+pub(super) fn groups(mut pages: Run) -> Vec<Run> {
+    pages.sort_unstable();
+    let mut groups: Vec<Run> = Vec::new();
+    for (offset, bytes) in pages {
+        let is_near = |span: Range<u64>| {
+            offset <= span.end + MAX_GAP_BYTES && offset + bytes as u64 <= span.start + MAX_JOINED_BYTES
+        };
+        match groups.last_mut().filter(|group| is_near(span(group))) {
+            Some(group) => group.push((offset, bytes)),
+            None => groups.push(vec![(offset, bytes)]),
+        }
+    }
+    groups
+}
+
+/// Returns the job that reads a group. Its pages don't enter the cache.
+pub(super) fn job_of(file: Arc<dyn DiskFile>, group: Run) -> Job {
+    Box::new(move |batch| {
+        let Range { start, end } = span(&group);
+        let mut all = vec![0; (end - start) as usize];
+        // After an error, each page is read alone, and that read reports it.
+        let is_read = file.read_at(start, &mut all).is_ok();
+        for (offset, bytes) in group.into_iter().filter(|_| is_read) {
+            let page = CachedPage::new(all[(offset - start) as usize..][..bytes].into());
+            page.into_iter().for_each(|page| batch.hold(offset, page));
+        }
+    })
+}
+
+/// Pages overlap if redb has freed one of them, and reused its place.
+fn span(group: &Run) -> Range<u64> {
+    group[0].0..group.iter().fold(0, |end, (offset, bytes)| end.max(offset + *bytes as u64))
 }

@@ -220,7 +220,7 @@ fn a_fetch_reports_a_bad_sector_as_damage() {
 }
 
 #[test]
-fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_at_most_once() {
+fn a_checkpoint_with_threads_reads_pages_that_are_near_each_other_together() {
     let mut cold = Cold::new(KEYS, 256);
     let pool = Arc::clone(cold.lane.state.read_pool());
     std::thread::scope(|scope| {
@@ -230,7 +230,7 @@ fn a_checkpoint_with_threads_reads_each_old_and_each_new_page_at_most_once() {
         cold.take_reads();
         checkpoint(&mut cold.lane);
         let reads = cold.take_reads();
-        assert!(reads <= 3200, "{reads} reads");
+        assert!(reads <= 400, "{reads} reads");
         assert!(cold.lane.state.checkpoint_progress() > annulus_core::flow::FULL_PROGRESS / 10 * 9);
         assert!(all(&cold.lane.state, table(1)) == expected);
         drop(cold);

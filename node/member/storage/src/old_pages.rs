@@ -10,8 +10,8 @@ use super::tables::StoredTable;
 
 /// Maximum number of changes whose pages are fetched together.
 const STEP_CHANGES: usize = 128;
-/// A step can need the branches, the leaves and the pieces, and finds each only with the one before.
-const MAX_ATTEMPTS: usize = 4;
+/// A step can need each level of the tree, first for its keys and then for their pieces. It finds each only with the one before.
+const MAX_ATTEMPTS: usize = 8;
 
 /// Follows one pass over the changes of a table.
 pub(super) struct OldPages<'a> {
@@ -58,6 +58,7 @@ impl<'a> OldPages<'a> {
                 let attempt = Attempt::new(&self.store.pool, 0);
                 attempt.begin(Some(batch.clone()));
                 keys.iter().for_each(|key| stored.read_ahead(&attempt, key));
+                attempt.join_missing(|group| self.store.job_of(group));
                 let Some(batch) = attempt.end() else { break };
                 batch.offer();
                 batch.finish();
@@ -75,6 +76,7 @@ impl<'a> OldPages<'a> {
             stored.read_ahead(&attempt, key);
             keys.push(key);
         }
+        attempt.join_missing(|group| self.store.job_of(group));
         (!keys.is_empty()).then(|| Step { keys, batch: attempt.end().inspect(Batch::offer) })
     }
 }

@@ -18,7 +18,7 @@ use redb::StorageBackend;
 use rustix::io::Errno;
 
 use super::checkpoint_progress::Progress;
-use super::checkpoint_reads::{CheckpointReads, Run, jobs_of};
+use super::checkpoint_reads::{CheckpointReads, Run, groups, job_of};
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
 use super::error::{Error, is_full};
@@ -26,7 +26,7 @@ use super::free_pages::visit_free;
 use super::holes::Holes;
 use super::page::{FORMAT_VERSION, Header, Layout, Link, MAGIC, PAGE_BYTES, Page, newer_format, write_placeholder};
 use super::page_cache::{CachedPage, PageCache};
-use super::read_pool::{Batch, ReadPool};
+use super::read_pool::{Batch, Job, ReadPool};
 use super::tree::{BadPage, Trees};
 use super::write_buffer::WriteBuffer;
 
@@ -293,10 +293,15 @@ impl StoreFile {
         }
     }
 
+    /// Returns the job that reads a [group](groups) of pages.
+    pub(super) fn job_of(&self, group: Run) -> Job {
+        job_of(Arc::clone(&self.file), group)
+    }
+
     fn start_run(&self, mut run: Run) -> Arc<Batch> {
         run.retain(|(offset, _)| !self.buffer().contains(*offset));
         let batch = Batch::new(&self.pool);
-        batch.add_jobs(jobs_of(&self.file, run).into_iter());
+        batch.add_jobs(groups(run).into_iter().map(|group| self.job_of(group)));
         batch.offer();
         batch
     }
