@@ -49,9 +49,10 @@ impl<S: State> Lane<S> {
             }
         }
         let mut interval = schedule.regular_interval(now, leaders).filter(|_| !is_urgent);
-        for replica in replicas.iter_mut().flatten().filter(|replica| replica.leads()) {
+        for group in schedule.order(replicas.len()) {
+            let Some(replica) = replicas[group].as_mut().filter(|replica| replica.leads()) else { continue };
             if checks < MAX_CHECKS && checked_bytes < MAX_CHECKED_BYTES && replica.start_check(now, interval) {
-                schedule.last_check = Some(now);
+                schedule.note_check(now, group);
                 interval = interval.and(schedule.regular_interval(now, leaders));
                 (checks, checked_bytes) = (checks + 1, checked_bytes + replica.bytes());
                 mark(dirty, is_dirty, replica.group());

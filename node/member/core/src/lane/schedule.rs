@@ -18,7 +18,9 @@ pub(super) struct Schedule {
     /// The interval of regular checks, and the time at which they begin.
     pub(super) regular: Option<(Duration, Instant)>,
     /// The time at which the lane last started a check.
-    pub(super) last_check: Option<Instant>,
+    last_check: Option<Instant>,
+    /// The number of the group after that one.
+    next_group: usize,
     /// The time at which a request last got pages from the disk.
     pub(super) last_fetch: Option<Instant>,
     /// Whether a replica may have an inspection that the runtime has not taken.
@@ -39,6 +41,15 @@ impl Schedule {
             && is_recent(self.last_check, interval / (SPREAD_DIVISOR * leaders.max(1)));
         (now >= from && !pauses).then_some(interval)
     }
+
+    /// Returns the order in which groups may start a check. It rotates, so that repeated checks of one group can't block the others.
+    pub(super) fn order(&self, groups: usize) -> impl Iterator<Item = usize> + use<> {
+        (self.next_group..groups).chain(0..self.next_group.min(groups))
+    }
+
+    pub(super) fn note_check(&mut self, now: Instant, group: usize) {
+        (self.last_check, self.next_group) = (Some(now), group + 1);
+    }
 }
 
 #[cfg(test)]
@@ -56,7 +67,7 @@ mod tests {
                 schedule.last_fetch = Some(now);
             }
             while starts.len() < 4 && schedule.regular_interval(now, 4).is_some() {
-                schedule.last_check = Some(now);
+                schedule.note_check(now, starts.len());
                 starts.push(minute);
             }
         }
@@ -68,5 +79,12 @@ mod tests {
         assert_eq!(starts(0), [0, 0, 0, 0]);
         assert_eq!(starts(100), [0, 90, 100, 100]);
         assert_eq!(starts(u64::MAX), [0, 90, 180, 270]);
+    }
+
+    #[test]
+    fn the_group_of_the_last_check_comes_last() {
+        let mut schedule = Schedule::default();
+        schedule.note_check(Instant(0), 1);
+        assert_eq!(Vec::from_iter(schedule.order(4)), [2, 3, 0, 1]);
     }
 }
