@@ -22,7 +22,7 @@ const STARTED_RUNS: usize = 3;
 const KEPT_RUNS: usize = 12;
 const KEPT_BRANCHES: usize = 4;
 /// Limits of a read that covers several pages. On a network disk, one more read costs about as much as the bytes of such a gap.
-const MAX_JOINED_BYTES: u64 = 128 << 10;
+const MAX_JOINED_BYTES: u64 = 64 << 10;
 const MAX_GAP_BYTES: u64 = 32 << 10;
 
 /// The offsets and sizes of pages.
@@ -125,9 +125,11 @@ pub(super) fn job_of(file: Arc<dyn DiskFile>, group: Run) -> Job {
     Box::new(move |batch| {
         let Range { start, end } = span(&group);
         let mut all = vec![0; (end - start) as usize];
-        // After an error, each page is read alone, and that read reports it.
-        let is_read = file.read_at(start, &mut all).is_ok();
-        for (offset, bytes) in group.into_iter().filter(|_| is_read) {
+        if file.read_at(start, &mut all).is_err() {
+            // The fault may be in a gap. The checkpoint then reads each page alone.
+            return batch.fail();
+        }
+        for (offset, bytes) in group {
             let page = CachedPage::new(all[(offset - start) as usize..][..bytes].into());
             page.into_iter().for_each(|page| batch.hold(offset, page));
         }

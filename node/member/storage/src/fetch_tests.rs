@@ -230,11 +230,22 @@ fn a_checkpoint_with_threads_reads_pages_that_are_near_each_other_together() {
         cold.take_reads();
         checkpoint(&mut cold.lane);
         let reads = cold.take_reads();
-        assert!(reads <= 400, "{reads} reads");
+        assert!(reads <= 600, "{reads} reads");
         assert!(cold.lane.state.checkpoint_progress() > annulus_core::flow::FULL_PROGRESS / 10 * 9);
         assert!(all(&cold.lane.state, table(1)) == expected);
         drop(cold);
     });
+}
+
+#[test]
+fn a_failed_read_of_several_pages_is_no_damage_and_is_not_repeated() {
+    let cold = Cold::new(1000, 256);
+    let batch = Batch::new(cold.lane.state.read_pool());
+    cold.disk.settings().failing_reads = 1;
+    cold.lane.checkpointer.store.job_of(vec![(4096, 4096), (16384, 4096)])(&batch);
+    cold.lane.state.begin_attempt(Some(batch));
+    assert!(cold.lane.state.get(table(1), &key(5)).unwrap().is_some());
+    assert!(cold.lane.state.end_attempt().is_none() && cold.lane.state.damage(table(1)).is_none());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::tables::StoredTable;
 
 /// Maximum number of changes whose pages are fetched together.
 const STEP_CHANGES: usize = 128;
-/// A step can need each level of the tree, first for its keys and then for their pieces. It finds each only with the one before.
+/// An attempt gets at least one level further in the tree. A step descends twice: to its keys, and to their pieces.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Follows one pass over the changes of a table.

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!  leaf ───▶ new ──used again──▶ reused        At the front of its queue, a page leaves unless it was used on the way.
-//!    └──read again soon─────────▲
+//!    └──added again soon────────▲
 //!  branch ─▶ branches
 //! ```
 //!
-//! New leaves go first, so a scan replaces only those. Branches go last, because each lookup needs them. The queues of the leaves follow
+//! New leaves go first, so a single scan replaces only those. Branches go last, because each lookup needs them. The queues of the leaves follow
 //! S3-FIFO (Yang and others, 2023).
 //!
 //! # Why redb's cache does not serve reads
@@ -45,9 +45,9 @@ struct Shard {
     /// Indexed by [`Class`].
     queues: [Queue; 3],
     last_stamp: u64,
-    /// A part of the checksum of recently evicted new leaves, in one place for each page of the shard. Under load, a leaf passes the
-    /// queue of new ones within milliseconds, so even a busy key may not be used again in time.
-    evicted: Box<[u32]>,
+    /// A hash table with the fingerprints of new leaves that have left. A collision replaces the older one. Under load, a new leaf stays
+    /// for only milliseconds, so even a busy key may not be used again in time.
+    departed: Box<[u32]>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl PageCache {
         let shards = 1 << (bytes / MIN_SHARD_BYTES).clamp(1, MAX_SHARDS).ilog2();
         let shard_bytes = bytes / shards;
         let shard = |_| {
-            Mutex::new(Shard { evicted: vec![0; shard_bytes / PAGE_BYTES as usize + 1].into(), ..Shard::default() })
+            Mutex::new(Shard { departed: vec![0; shard_bytes / PAGE_BYTES as usize + 1].into(), ..Shard::default() })
         };
         Self { shards: (0..shards).map(shard).collect(), shard_bytes }
     }
@@ -109,7 +109,7 @@ impl PageCache {
 
     pub(super) fn insert(&self, offset: u64, page: CachedPage) {
         let (is_leaf, mut shard) = (page.parsed().is_leaf, self.shard(offset));
-        let class = match shard.evicted_place(&page) {
+        let class = match shard.departed_place(&page) {
             _ if !is_leaf => Class::Branch,
             (place, fingerprint) if *place == fingerprint => Class::Reused,
             _ => Class::New,
@@ -133,9 +133,9 @@ impl PageCache {
 }
 
 impl Shard {
-    /// Returns the place of a page in `evicted`, and its value there.
-    fn evicted_place(&mut self, page: &CachedPage) -> (&mut u32, u32) {
-        (&mut self.evicted[(page.checksum >> 64) as usize % self.evicted.len()], page.checksum as u32)
+    /// Returns the place of a page in `departed`, and its value there.
+    fn departed_place(&mut self, page: &CachedPage) -> (&mut u32, u32) {
+        (&mut self.departed[(page.checksum >> 64) as usize % self.departed.len()], page.checksum as u32)
     }
 
     fn push(&mut self, offset: u64, page: CachedPage, class: Class) {
@@ -166,7 +166,7 @@ impl Shard {
             if slot.is_used {
                 self.push(offset, slot.page, if class == Class::New { Class::Reused } else { class });
             } else if class == Class::New {
-                let (place, fingerprint) = self.evicted_place(&slot.page);
+                let (place, fingerprint) = self.departed_place(&slot.page);
                 *place = fingerprint;
             }
         }

@@ -272,7 +272,7 @@ impl ReadPool {
         self.wake_next(queue);
     }
 
-    /// Wakes one thread, which wakes the next before its job. While CPUs are scarce, threads that end a job take most of the others.
+    /// Wakes one thread, which wakes the next before its job. Running threads often empty the queue first, which saves wake-ups.
     fn wake_next(&self, mut queue: MutexGuard<'_, Queue>) {
         if queue.idle_threads > 0 && !queue.is_waking && queue.can_start(self.threads()) {
             queue.is_waking = true;
