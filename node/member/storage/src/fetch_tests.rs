@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Barrier, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use annulus_core::fetch::{Attempts, Fetch, Need};
 use annulus_core::map::level::SUPPORTED;
@@ -289,4 +289,17 @@ fn a_checkpoint_that_is_not_urgent_leaves_the_pool_to_requests() {
         checkpoint(&mut cold.lane);
         assert_eq!(cold.lane.state.read_pool().waiting() > 0, uses_pool);
     }
+}
+
+#[test]
+fn a_checkpoint_that_is_not_urgent_pauses_after_a_read() {
+    let cold = Cold::new(1000, 256);
+    cold.get(&key(5));
+    cold.lane.state.read_pool().pace_checkpoint(false);
+    let (batch, (_sender, never), read_time) =
+        (Batch::new(cold.lane.state.read_pool()), mpsc::channel::<()>(), Duration::from_millis(4));
+    batch.add_jobs(std::iter::once::<Job>(Box::new(move |_| assert!(never.recv_timeout(read_time).is_err()))));
+    let began = Instant::now();
+    batch.finish();
+    assert!(began.elapsed() >= 4 * read_time);
 }

@@ -36,6 +36,10 @@ const MIN_READS: usize = 2;
 /// A slow job lowers the number of reads. A faster one raises it, unless it has not reached the device.
 const SLOW_JOB: Duration = Duration::from_millis(40);
 const DEVICE_JOB: Duration = Duration::from_micros(50);
+/// A checkpoint that leaves the disk to requests pauses after each read, for this multiple of its duration. Without pauses, it would
+/// still take 1,000 reads per second from a network disk.
+const PAUSE_FACTOR: u32 = 3;
+const MAX_PAUSE: Duration = Duration::from_millis(20);
 /// A batch may hold this much, whatever the others hold. It is enough for one small record.
 const SMALL_BYTES: usize = 16 << 10;
 /// No later entry is read ahead while entries have this number of batches.
@@ -159,7 +163,7 @@ impl ReadPool {
         self.on_done.get_or_init(|| wake);
     }
 
-    /// Call this with each tick. While requests read from the disk, a checkpoint that is not urgent reads only on its own thread.
+    /// Call this with each tick. While requests read from the disk, a checkpoint that is not urgent reads only on its own thread, with pauses.
     pub fn pace_checkpoint(&self, is_urgent: bool) {
         let has_requests = self.has_requests.swap(false, Ordering::Relaxed);
         self.helps_checkpoint.store(is_urgent || !has_requests, Ordering::Relaxed);
@@ -346,8 +350,12 @@ impl Batch {
     pub(super) fn finish(&self) {
         let next = || self.content().jobs.pop_front();
         while let Some(job) = next() {
+            let began = Instant::now();
             job(self);
             self.end_job(None);
+            if !self.pool.helps_checkpoint.load(Ordering::Relaxed) {
+                std::thread::sleep(MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
+            }
         }
         drop(self.has_finished.wait_while(self.content(), |_| !self.is_done()));
     }
