@@ -192,7 +192,7 @@ fn beyond_the_limit_only_small_fetches_and_one_large_fetch_of_each_kind_continue
 #[test]
 fn the_pages_of_a_later_entry_start_a_round_only_if_the_lane_waits_for_them() {
     for (need, waits, rounds) in [(Need::LaterEntry, false, 0), (Need::LaterEntry, true, 1), (Need::Entry, false, 1)] {
-        let (cold, (wake, wakes)) = (Cold::new(1000, 256), mpsc::channel());
+        let (cold, (wake, wakes)) = (Cold::new(1000, 256), mpsc::sync_channel(2));
         cold.lane.state.read_pool().on_done(Box::new(move |need| wake.send(need).unwrap()));
         let fetch = cold.fetch([key(5)], need);
         assert!(!waits || fetch.must_wait());
@@ -255,7 +255,7 @@ fn jobs_that_arrive_together_run_at_the_same_time() {
         // Each round has a new pool, because a slow job would lower the number of reads.
         let pool = Arc::new(ReadPool::default());
         (0..pool.threads()).for_each(|_| drop(serve(Arc::clone(&pool))));
-        let (all_run, (sender, ended)) = (Arc::new(Barrier::new(pool.threads())), mpsc::channel());
+        let (all_run, (sender, ended)) = (Arc::new(Barrier::new(pool.threads())), mpsc::sync_channel(pool.threads()));
         let start = |_| {
             let (batch, all_run, sender) = (Batch::new(&pool), Arc::clone(&all_run), sender.clone());
             batch.add_jobs(std::iter::once::<Job>(Box::new(move |_| sender.send(all_run.wait()).unwrap())));
@@ -297,7 +297,7 @@ fn a_checkpoint_that_is_not_urgent_pauses_after_a_read() {
     cold.get(&key(5));
     cold.lane.state.read_pool().pace_checkpoint(false);
     let (batch, (_sender, never), read_time) =
-        (Batch::new(cold.lane.state.read_pool()), mpsc::channel::<()>(), Duration::from_millis(4));
+        (Batch::new(cold.lane.state.read_pool()), mpsc::sync_channel::<()>(0), Duration::from_millis(4));
     batch.add_jobs(std::iter::once::<Job>(Box::new(move |_| assert!(never.recv_timeout(read_time).is_err()))));
     let began = Instant::now();
     batch.finish();
