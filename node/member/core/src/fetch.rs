@@ -22,8 +22,8 @@ pub trait Fetch: Any + Debug + Send + Sync {
     fn start(self: Arc<Self>, need: Need);
     /// Whether all reads have ended.
     fn is_done(&self) -> bool;
-    /// Returns whether the caller must wait. If so, the runtime starts a round when the reads are done, whatever their purpose.
-    fn must_wait(&self) -> bool;
+    /// Makes the runtime start a round when the reads end, whatever their purpose. Returns `false` if they have ended already.
+    fn request_round(&self) -> bool;
 }
 
 /// The purpose of a fetch, which decides what happens while the memory for fetched pages is used up.

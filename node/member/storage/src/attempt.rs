@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use annulus_core::fetch::Fetch;
 
-use super::checkpoint_reads::{Run, groups};
+use super::checkpoint_reads::{Run, joined_reads};
 use super::page::Link;
 use super::page_cache::CachedPage;
 use super::read_pool::{Batch, Job, ReadPool};
@@ -86,9 +86,9 @@ impl Attempt {
     /// Replaces the jobs of missing pages that are near each other with one job.
     pub(super) fn join_missing(&self, job_of: impl Fn(Run) -> Job) {
         let mut missing = self.missing.borrow_mut();
-        for group in groups(missing.keys().copied().collect()).into_iter().filter(|group| group.len() > 1) {
-            group.iter().for_each(|page| drop(missing.remove(page)));
-            missing.insert(group[0], job_of(group));
+        for run in joined_reads(missing.keys().copied().collect()).into_iter().filter(|run| run.len() > 1) {
+            run.iter().for_each(|page| drop(missing.remove(page)));
+            missing.insert(run[0], job_of(run));
         }
     }
 

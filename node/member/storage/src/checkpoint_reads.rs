@@ -104,32 +104,32 @@ impl CheckpointReads {
     }
 }
 
-/// Splits pages into the groups that share one read.
-pub(super) fn groups(mut pages: Run) -> Vec<Run> {
+/// Returns the pages of each read. Those that are near each other share one.
+pub(super) fn joined_reads(mut pages: Run) -> Vec<Run> {
     pages.sort_unstable();
-    let mut groups: Vec<Run> = Vec::new();
+    let mut reads: Vec<Run> = Vec::new();
     for (offset, bytes) in pages {
         let is_near = |span: Range<u64>| {
             offset <= span.end + MAX_GAP_BYTES && offset + bytes as u64 <= span.start + MAX_JOINED_BYTES
         };
-        match groups.last_mut().filter(|group| is_near(span(group))) {
-            Some(group) => group.push((offset, bytes)),
-            None => groups.push(vec![(offset, bytes)]),
+        match reads.last_mut().filter(|run| is_near(span(run))) {
+            Some(run) => run.push((offset, bytes)),
+            None => reads.push(vec![(offset, bytes)]),
         }
     }
-    groups
+    reads
 }
 
-/// Returns the job that reads a group. Its pages don't enter the cache.
-pub(super) fn job_of(file: Arc<dyn DiskFile>, group: Run) -> Job {
+/// Returns the job that reads these pages with one call. They don't enter the cache.
+pub(super) fn job_of(file: Arc<dyn DiskFile>, run: Run) -> Job {
     Box::new(move |batch| {
-        let Range { start, end } = span(&group);
+        let Range { start, end } = span(&run);
         let mut all = vec![0; (end - start) as usize];
         if file.read_at(start, &mut all).is_err() {
             // The fault may be in a gap. The checkpoint then reads each page alone.
             return batch.fail();
         }
-        for (offset, bytes) in group {
+        for (offset, bytes) in run {
             let page = CachedPage::new(all[(offset - start) as usize..][..bytes].into());
             page.into_iter().for_each(|page| batch.hold(offset, page));
         }
@@ -137,6 +137,6 @@ pub(super) fn job_of(file: Arc<dyn DiskFile>, group: Run) -> Job {
 }
 
 /// Pages overlap if redb has freed one of them, and reused its place.
-fn span(group: &Run) -> Range<u64> {
-    group[0].0..group.iter().fold(0, |end, (offset, bytes)| end.max(offset + *bytes as u64))
+fn span(run: &Run) -> Range<u64> {
+    run[0].0..run.iter().fold(0, |end, (offset, bytes)| end.max(offset + *bytes as u64))
 }

@@ -195,9 +195,9 @@ fn the_pages_of_a_later_entry_start_a_round_only_if_the_lane_waits_for_them() {
         let (cold, (wake, wakes)) = (Cold::new(1000, 256), mpsc::sync_channel(2));
         cold.lane.state.read_pool().on_done(Box::new(move |need| wake.send(need).unwrap()));
         let fetch = cold.fetch([key(5)], need);
-        assert!(!waits || fetch.must_wait());
+        assert!(!waits || fetch.request_round());
         cold.run_pool();
-        assert_eq!((fetch.must_wait(), wakes.try_iter().count()), (false, rounds));
+        assert_eq!((fetch.request_round(), wakes.try_iter().count()), (false, rounds));
     }
 }
 

@@ -58,7 +58,7 @@ impl<'a> OldPages<'a> {
                 let attempt = Attempt::new(&self.store.pool, 0);
                 attempt.begin(Some(batch.clone()));
                 keys.iter().for_each(|key| stored.read_ahead(&attempt, key));
-                attempt.join_missing(|group| self.store.job_of(group));
+                attempt.join_missing(|run| self.store.job_of(run));
                 let Some(batch) = attempt.end() else { break };
                 batch.offer();
                 batch.finish();
@@ -76,7 +76,7 @@ impl<'a> OldPages<'a> {
             stored.read_ahead(&attempt, key);
             keys.push(key);
         }
-        attempt.join_missing(|group| self.store.job_of(group));
+        attempt.join_missing(|run| self.store.job_of(run));
         (!keys.is_empty()).then(|| Step { keys, batch: attempt.end().inspect(Batch::offer) })
     }
 }

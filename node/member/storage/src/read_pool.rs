@@ -396,7 +396,7 @@ impl Fetch for Batch {
         self.unfinished.load(Ordering::SeqCst) == 0
     }
 
-    fn must_wait(&self) -> bool {
+    fn request_round(&self) -> bool {
         self.is_awaited.store(true, Ordering::SeqCst);
         !self.is_done()
     }

@@ -18,7 +18,7 @@ use redb::StorageBackend;
 use rustix::io::Errno;
 
 use super::checkpoint_progress::Progress;
-use super::checkpoint_reads::{CheckpointReads, Run, groups, job_of};
+use super::checkpoint_reads::{CheckpointReads, Run, job_of, joined_reads};
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
 use super::error::{Error, is_full};
@@ -293,15 +293,15 @@ impl StoreFile {
         }
     }
 
-    /// Returns the job that reads a [group](groups) of pages.
-    pub(super) fn job_of(&self, group: Run) -> Job {
-        job_of(Arc::clone(&self.file), group)
+    /// Returns the job that does one of the [`joined_reads`].
+    pub(super) fn job_of(&self, run: Run) -> Job {
+        job_of(Arc::clone(&self.file), run)
     }
 
     fn start_run(&self, mut run: Run) -> Arc<Batch> {
         run.retain(|(offset, _)| !self.buffer().contains(*offset));
         let batch = Batch::new(&self.pool);
-        batch.add_jobs(groups(run).into_iter().map(|group| self.job_of(group)));
+        batch.add_jobs(joined_reads(run).into_iter().map(|part| self.job_of(part)));
         batch.offer();
         batch
     }

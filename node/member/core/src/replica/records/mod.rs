@@ -318,7 +318,7 @@ impl Records {
 
     /// Whether the pages of the next entry are being read. If so, their arrival starts a round.
     pub fn waits_for_pages(&self, node: &Node) -> bool {
-        self.next_fetch(node).is_some_and(Fetch::must_wait)
+        self.next_fetch(node).is_some_and(Fetch::request_round)
     }
 
     /// Whether there is a next entry that waits neither for its pages nor for a checkpoint.
