@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Barrier, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use annulus_core::fetch::{Attempts, Fetch, Need};
 use annulus_core::map::level::SUPPORTED;
@@ -292,14 +292,17 @@ fn a_checkpoint_that_is_not_urgent_leaves_the_pool_to_requests() {
 }
 
 #[test]
-fn a_checkpoint_that_is_not_urgent_pauses_after_a_read() {
-    let cold = Cold::new(1000, 256);
-    cold.get(&key(5));
-    cold.lane.state.read_pool().pace_checkpoint(false);
-    let (batch, (_sender, never), read_time) =
-        (Batch::new(cold.lane.state.read_pool()), mpsc::sync_channel::<()>(0), Duration::from_millis(4));
-    batch.add_jobs(std::iter::once::<Job>(Box::new(move |_| assert!(never.recv_timeout(read_time).is_err()))));
-    let began = Instant::now();
-    batch.finish();
-    assert!(began.elapsed() >= 4 * read_time);
+fn only_a_checkpoint_that_is_not_urgent_pauses_after_a_read() {
+    const READ_TIME: Duration = Duration::from_millis(4);
+    for is_urgent in [false, true] {
+        let (cold, (pause, pauses)) = (Cold::new(1000, 256), mpsc::sync_channel(2));
+        let pool = cold.lane.state.read_pool();
+        pool.pause_with(Box::new(move |time| pause.send(time).unwrap()));
+        cold.get(&key(5));
+        pool.pace_checkpoint(is_urgent);
+        let (batch, (_sender, never)) = (Batch::new(pool), mpsc::sync_channel::<()>(0));
+        batch.add_jobs(std::iter::once::<Job>(Box::new(move |_| assert!(never.recv_timeout(READ_TIME).is_err()))));
+        batch.finish();
+        assert_eq!(pauses.try_recv().ok().map(|time| time >= 3 * READ_TIME), (!is_urgent).then_some(true));
+    }
 }

@@ -62,6 +62,7 @@ pub struct ReadPool {
     has_requests: AtomicBool,
     helps_checkpoint: AtomicBool,
     on_done: OnceLock<Box<dyn Fn(Need) + Send + Sync>>,
+    sleep: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -143,6 +144,7 @@ impl Default for ReadPool {
             has_requests: AtomicBool::new(false),
             helps_checkpoint: AtomicBool::new(true),
             on_done: OnceLock::new(),
+            sleep: OnceLock::new(),
         }
     }
 }
@@ -161,6 +163,11 @@ impl ReadPool {
     /// Sets the function that wakes the lane when a fetch is done. Only the first call has an effect.
     pub fn on_done(&self, wake: Box<dyn Fn(Need) + Send + Sync>) {
         self.on_done.get_or_init(|| wake);
+    }
+
+    /// Sets the function for the pauses of a checkpoint, which has none otherwise. Only the first call has an effect.
+    pub fn pause_with(&self, sleep: Box<dyn Fn(Duration) + Send + Sync>) {
+        self.sleep.get_or_init(|| sleep);
     }
 
     /// Call this with each tick. While requests read from the disk, a checkpoint that is not urgent reads only on its own thread, with pauses.
@@ -353,8 +360,10 @@ impl Batch {
             let began = Instant::now();
             job(self);
             self.end_job(None);
-            if !self.pool.helps_checkpoint.load(Ordering::Relaxed) {
-                std::thread::sleep(MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
+            if let Some(sleep) = self.pool.sleep.get()
+                && !self.pool.helps_checkpoint.load(Ordering::Relaxed)
+            {
+                sleep(MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
             }
         }
         drop(self.has_finished.wait_while(self.content(), |_| !self.is_done()));

@@ -84,6 +84,7 @@ fn start_inspections(lane: u32, shared: &Arc<Shared>, inbox: &Arc<Inbox>, bytes_
 fn start_readers(lane: u32, pool: &Arc<ReadPool>, inbox: &Arc<Inbox>, max_bytes: usize) {
     let inbox = Arc::downgrade(inbox);
     pool.limit(max_bytes);
+    pool.pause_with(Box::new(thread::sleep));
     pool.on_done(Box::new(move |need| inbox.upgrade().iter().for_each(|inbox| inbox.fetched(need))));
     readers::start(lane, pool).expect("the system can start a few threads");
 }
