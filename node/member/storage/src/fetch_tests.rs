@@ -10,6 +10,7 @@ use annulus_core::state::{Error as StateError, State};
 use bytes::Bytes;
 
 use super::memory_disk::MemoryDisk;
+use super::old_pages::OldPages;
 use super::read_pool::{Batch, Job};
 use super::tests::{all, checkpoint, table};
 use super::*;
@@ -246,6 +247,18 @@ fn a_failed_read_of_several_pages_is_no_damage_and_is_not_repeated() {
     cold.lane.state.begin_attempt(Some(batch));
     assert!(cold.lane.state.get(table(1), &key(5)).unwrap().is_some());
     assert!(cold.lane.state.end_attempt().is_none() && cold.lane.state.damage(table(1)).is_none());
+}
+
+#[test]
+fn after_a_failed_read_a_checkpoint_leaves_the_pages_of_that_step_to_redb() {
+    let mut cold = Cold::new(1000, 256);
+    cold.get(&key(0));
+    (100..150).for_each(|number| cold.lane.state.put(table(1), key(number), Bytes::new()));
+    let (frozen, Checkpointer { store, tables, .. }) = (cold.lane.state.freeze().unwrap(), &cold.lane.checkpointer);
+    let (stored, changes) = (tables.get(table(1)).map(AsRef::as_ref), &frozen.overlay.tables[&table(1)]);
+    cold.disk.settings().failing_reads = 1;
+    OldPages::new(store, stored, changes, |_, _| true).before(&key(100));
+    assert_eq!((cold.disk.settings().failing_reads, store.pool.blocking_reads()), (0, 0));
 }
 
 #[test]
