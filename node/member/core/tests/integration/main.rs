@@ -13,6 +13,7 @@ mod keyspace_watches;
 mod maps;
 mod old_formats;
 mod outcome_batches;
+mod regular_checks;
 mod ring_changes;
 mod ring_solver;
 mod scripts;
