@@ -26,8 +26,8 @@ const MAX_MEMBERS: u16 = 6;
 /// An `annulus dev` store with its own directory and ports. Dropping it kills its processes and deletes its data.
 pub struct Dev {
     process: Option<Child>,
-    /// Number of starts so far.
-    starts: usize,
+    /// Size of the output of the earlier starts.
+    earlier_bytes: usize,
     members: u16,
     zones: Vec<String>,
     tls: bool,
@@ -74,7 +74,7 @@ impl Dev {
         let client_port = free_ports();
         Self {
             process: None,
-            starts: 0,
+            earlier_bytes: 0,
             members: MEMBERS,
             zones: Vec::new(),
             tls: false,
@@ -137,8 +137,8 @@ impl Dev {
     /// Starts `dev` without waiting for it.
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "the process is already running");
+        self.earlier_bytes = self.output().len();
         self.process = Some(self.spawn(&self.output_path()));
-        self.starts += 1;
     }
 
     /// Runs a second `dev` with the same directory and ports until it exits. Returns its exit status and output.
@@ -178,7 +178,7 @@ impl Dev {
         let http = Http::default();
         until("every member is ready", START_TIMEOUT, async || {
             self.assert_running();
-            if self.output().matches("Annulus is up").count() < self.starts {
+            if !self.output().get(self.earlier_bytes..)?.contains("Annulus is up") {
                 return None;
             }
             let members = self.try_members()?;
