@@ -63,6 +63,20 @@ async fn ctrl_c_stops_all_processes_and_keeps_all_keys() {
 }
 
 #[tokio::test]
+async fn a_start_succeeds_after_one_that_has_failed() {
+    let mut dev = Dev::new().await;
+    let listener = TcpListener::bind(dev.address(0)).expect("the port is free");
+    dev.start();
+    let port = dev.client_port().to_string();
+    until("dev reports the used port", STOP_TIMEOUT, async || dev.output().contains(&port).then_some(())).await;
+    dev.kill_dev();
+    drop(listener);
+    dev.start();
+    dev.until_ready().await;
+    assert_eq!(dev.output().matches("Annulus is up").count(), 1);
+}
+
+#[tokio::test]
 async fn a_second_dev_on_the_same_directory_is_rejected() {
     let mut dev = Dev::ready().await;
     let (status, output) = dev.start_another().await;
