@@ -37,6 +37,7 @@ use std::io::Write;
 use std::time::Instant;
 
 use annulus_client::Client;
+use annulus_client::admin::Plan;
 use annulus_client::node::Status;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
@@ -174,7 +175,7 @@ impl Dev<'_> {
         }
         self.publish(processes, Until::MapMatches, &mut None)?;
         let existed = store.is_some();
-        let (mut store, wake) = tokio::select! {
+        let Compared { mut store, plan, wake } = tokio::select! {
             result = self.create_or_compare(&starting, store, &statuses) => result?,
             failure = processes.first_exit() => return Err(failure),
         };
@@ -188,12 +189,12 @@ impl Dev<'_> {
             reconciler.wake();
             self.watch(processes, &mut reconciler, &mut None, Until::MapMatches).await?;
         }
-        // Do not wait for members that have just joined. They catch up in the background.
+        // Do not wait for members that are joining. They catch up in the background.
         let old = |place: &&Place| {
             let status = self.places.iter().position(|known| known == *place).map(|at| &statuses[at]);
             status
                 .is_some_and(|status| processes.member(place.number).is_some_and(|(_, id)| id == status.id.to_string()))
-                && (!wake || status.is_some_and(|status| status.cluster.is_some()))
+                && (!wake || status.is_some_and(|status| target::has_joined(status, plan.as_ref())))
         };
         let first: Vec<Place> = wanted.iter().filter(old).cloned().collect();
         tokio::select! {
@@ -218,15 +219,16 @@ impl Dev<'_> {
         self.watch(processes, &mut reconciler, watcher, Until::Stopped).await
     }
 
-    /// Creates the store, or compares its map with the desired members. The flag is true if they differ or the ring has
-    /// not settled.
+    /// Creates the store, or compares its map with the desired members.
     async fn create_or_compare(
         &self,
         starting: &Start<'_>,
         store: Option<Store>,
         statuses: &[Status],
-    ) -> Result<(Store, bool), Failure> {
-        let Some(store) = store else { return Ok((starting.create(statuses).await?, false)) };
+    ) -> Result<Compared, Failure> {
+        let Some(store) = store else {
+            return Ok(Compared { store: starting.create(statuses).await?, plan: None, wake: false });
+        };
         starting.bootstrap_again(&store, statuses).await?;
         let wanted: Vec<Place> = (1..=self.members).map(|number| self.layout.place(number)).collect();
         let known = |place: &Place| {
@@ -238,7 +240,8 @@ impl Dev<'_> {
                 store.member(place.number).is_some_and(|member| member.id == status.id.to_string())
             });
         let unchanged = wanted.len() == self.places.len() && wanted.iter().all(known) && same_ids;
-        let wake = match starting.plan().await? {
+        let plan = starting.plan().await?;
+        let wake = match &plan {
             Some(plan) => {
                 if self.replicas.is_none() {
                     let first = store.bootstrap.replication_factor;
@@ -246,15 +249,15 @@ impl Dev<'_> {
                     check_members(self.members, replicas, self.folder.root())?;
                 }
                 let reported = self.places.iter().map(|place| place.number).zip(statuses.iter().cloned()).collect();
-                let target = target::decide(&wanted, &reported, &store, &plan);
+                let target = target::decide(&wanted, &reported, &store, plan);
                 let idle =
                     !target.needs_update && target.discard.is_empty() && target.leaving.is_empty() && plan.settled;
-                !(unchanged && idle && target::replicas(self.replicas, &plan).is_none())
+                !(unchanged && idle && target::replicas(self.replicas, plan).is_none())
             }
             // Members of an older release have no plan, and cannot change the member list.
             None => !unchanged,
         };
-        Ok((store, wake))
+        Ok(Compared { store, plan, wake })
     }
 
     /// Supervises the members: reports and restarts those that exit, and applies the results of reconciliation. Returns
@@ -446,6 +449,15 @@ enum Until {
     MapMatches,
     /// The user stops the store.
     Stopped,
+}
+
+/// The store as a start has found it.
+struct Compared {
+    store: Store,
+    /// `None` for a new store, and for members of an older release.
+    plan: Option<Plan>,
+    /// Whether the map differs from the desired members, or the ring has not settled.
+    wake: bool,
 }
 
 /// Waits until the file has changed, if there is one.

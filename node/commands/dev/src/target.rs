@@ -100,6 +100,12 @@ pub(crate) fn spec(place: &Place, id: String, weight: u32) -> MemberSpec {
     }
 }
 
+/// Whether a member belongs to the store and has received its first replicas. Only then can it be ready.
+pub(crate) fn has_joined(status: &Status, plan: Option<&Plan>) -> bool {
+    let is_joining = |member: &PlannedMember| member.id == status.id && member.state == MemberState::Joining;
+    status.cluster.is_some() && !plan.is_some_and(|plan| plan.members.iter().any(is_joining))
+}
+
 #[cfg(test)]
 mod tests {
     use annulus_client::node::Bootstrap;
@@ -181,6 +187,16 @@ mod tests {
         // The first new member does not wait for the second to start.
         reported.remove(&5);
         assert_eq!(ids(&decide(&places(5), &reported, &store(3), &plan(map_of(1..=3))).all), ["1", "2", "3", "d"]);
+    }
+
+    #[test]
+    fn the_new_member_of_an_interrupted_scale_up_has_not_joined() {
+        let mut map = map_of(1..=4);
+        map[3]["state"] = json!("joining");
+        let (plan, reported) = (plan(map), reported(1..=4));
+        assert!(has_joined(&reported[&3], Some(&plan)) && has_joined(&reported[&3], None));
+        assert!(!has_joined(&reported[&4], Some(&plan)));
+        assert!(!has_joined(&status("e", None), Some(&plan)));
     }
 
     #[test]
