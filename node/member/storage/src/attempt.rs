@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use annulus_core::fetch::Fetch;
 
-use super::checkpoint_reads::{Run, joined_reads};
+use super::checkpoint_reads::{PageList, joined_reads};
 use super::page::Link;
 use super::page_cache::CachedPage;
 use super::read_pool::{Batch, Job, ReadPool};
@@ -84,11 +84,11 @@ impl Attempt {
     }
 
     /// Replaces the jobs of missing pages that are near each other with one job.
-    pub(super) fn join_missing(&self, job_of: impl Fn(Run) -> Job) {
+    pub(super) fn join_missing(&self, job_of: impl Fn(PageList) -> Job) {
         let mut missing = self.missing.borrow_mut();
-        for run in joined_reads(missing.keys().copied().collect()).into_iter().filter(|run| run.len() > 1) {
-            run.iter().for_each(|page| drop(missing.remove(page)));
-            missing.insert(run[0], job_of(run));
+        for list in joined_reads(missing.keys().copied().collect()).into_iter().filter(|list| list.len() > 1) {
+            list.iter().for_each(|page| drop(missing.remove(page)));
+            missing.insert(list[0], job_of(list));
         }
     }
 

@@ -45,7 +45,7 @@ const KEPT_DIVISOR: u64 = 32;
 /// Maximum number of ranges that one checkpoint releases, unless space is short. Each takes a system call, which delays the next
 /// checkpoint.
 const MAX_RELEASED_RANGES: usize = 4096;
-/// A lane is busy if a checkpoint writes this much. It then releases only runs of at least `BUSY_RANGE_BYTES`, and starts no early
+/// A lane is busy if a checkpoint writes this much. It then releases only ranges of at least `BUSY_RANGE_BYTES`, and starts no early
 /// checkpoints for that. Its writes would soon reuse single pages, and each release delays the syncs of the WAL.
 const BUSY_BYTES: u64 = 1 << 20;
 const BUSY_RANGE_BYTES: u64 = 32 << 10;

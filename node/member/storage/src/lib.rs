@@ -42,7 +42,6 @@ mod identity;
 mod kernel_cache;
 #[cfg(test)]
 mod memory_disk;
-mod old_pages;
 mod options;
 mod overlay;
 mod overlay_key;
@@ -56,7 +55,6 @@ mod space_tests;
 mod state;
 mod store;
 mod store_file;
-mod table_writer;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -21,7 +21,7 @@ use super::seal::{CHECKSUM_BYTES, checksum};
 pub(super) const NEXT_ID_KEY: &[u8] = &[0xff];
 
 const PAGE: usize = PAGE_BYTES as usize;
-/// Larger pieces would need long runs of unused pages.
+/// Larger pieces would need long ranges of unused pages.
 const MAX_PAGE: usize = 64 << 10;
 /// Bytes of a leaf without records, and for the offsets of one record.
 const LEAF_BYTES: usize = 4;

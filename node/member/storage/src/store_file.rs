@@ -18,7 +18,7 @@ use redb::StorageBackend;
 use rustix::io::Errno;
 
 use super::checkpoint_progress::Progress;
-use super::checkpoint_reads::{CheckpointReads, Run, job_of, joined_reads};
+use super::checkpoint_reads::{CheckpointReads, PageList, job_of, joined_reads};
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
 use super::error::{Error, is_full};
@@ -156,7 +156,7 @@ impl Changes {
 pub(super) struct Release {
     /// Bytes that stay at the start of the file, which redb uses first.
     pub(super) kept_bytes: u64,
-    /// Shorter runs of unused pages stay, too.
+    /// Shorter ranges of unused pages stay, too.
     pub(super) min_range_bytes: u64,
     /// Maximum number of system calls.
     pub(super) max_ranges: usize,
@@ -278,7 +278,7 @@ impl StoreFile {
         };
         let is_filled = is_copied(reads.take_old(offset).or(cached), out)
             || self.file.read_cached_at(offset, out)
-            || self.is_cold() && is_copied(reads.take_new(offset, |run| self.start_run(run)), out);
+            || self.is_cold() && is_copied(reads.take_new(offset, |pages| self.start_reads(pages)), out);
         is_filled && self.checksums.verify(offset, out, is_commit)
     }
 
@@ -289,19 +289,20 @@ impl StoreFile {
             Page::parse(bytes, Layout::default()).filter(|page| is_deleted && !page.is_leaf && self.is_cold())
         {
             let small = branch.links().filter(|link| link.len() <= JOINED_BYTES);
-            self.checkpoint_reads().add_children(self.start_run(small.map(|link| (link.offset, link.len())).collect()));
+            self.checkpoint_reads()
+                .add_children(self.start_reads(small.map(|link| (link.offset, link.len())).collect()));
         }
     }
 
     /// Returns the job that does one of the [`joined_reads`].
-    pub(super) fn job_of(&self, run: Run) -> Job {
-        job_of(Arc::clone(&self.file), run)
+    pub(super) fn job_of(&self, pages: PageList) -> Job {
+        job_of(Arc::clone(&self.file), pages)
     }
 
-    fn start_run(&self, mut run: Run) -> Arc<Batch> {
-        run.retain(|(offset, _)| !self.buffer().contains(*offset));
+    fn start_reads(&self, mut pages: PageList) -> Arc<Batch> {
+        pages.retain(|(offset, _)| !self.buffer().contains(*offset));
         let batch = Batch::new(&self.pool);
-        batch.add_jobs(joined_reads(run).into_iter().map(|part| self.job_of(part)));
+        batch.add_jobs(joined_reads(pages).into_iter().map(|part| self.job_of(part)));
         batch.offer();
         batch
     }
@@ -371,11 +372,11 @@ impl StoreFile {
 
     /// Each page stays in the buffer until the file has it.
     fn shrink_buffer(&self, changes: &mut Changes, max_bytes: usize) -> io::Result<()> {
-        let mut run = Vec::new();
+        let mut pages = Vec::new();
         while self.buffer().bytes() > max_bytes {
-            let offset = self.buffer().next_run(JOINED_BYTES, &mut run);
-            self.write_to_file(changes, offset, &run)?;
-            self.buffer().remove(offset..offset + run.len() as u64);
+            let offset = self.buffer().next_write(JOINED_BYTES, &mut pages);
+            self.write_to_file(changes, offset, &pages)?;
+            self.buffer().remove(offset..offset + pages.len() as u64);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::ops::Range;
 pub(super) struct WriteBuffer {
     pages: BTreeMap<u64, Box<[u8]>>,
     bytes: usize,
-    /// The end of the last run.
+    /// The end of the last write.
     position: u64,
 }
 
@@ -45,18 +45,18 @@ impl WriteBuffer {
         self.pages.get(&offset).filter(|page| page.len() == out.len()).map(|page| out.copy_from_slice(page)).is_some()
     }
 
-    /// Copies adjacent pages to `run`, until it has `max_bytes`, and returns their offset. The runs sweep over the file.
-    pub(super) fn next_run(&mut self, max_bytes: usize, run: &mut Vec<u8>) -> u64 {
+    /// Copies adjacent pages to `joined`, until it has `max_bytes`, and returns their offset. The writes sweep over the file.
+    pub(super) fn next_write(&mut self, max_bytes: usize, joined: &mut Vec<u8>) -> u64 {
         let first = self.pages.range(self.position..).next().or_else(|| self.pages.first_key_value());
         let start = first.map_or(0, |(offset, _)| *offset);
-        run.clear();
+        joined.clear();
         for (offset, page) in self.pages.range(start..) {
-            if *offset != start + run.len() as u64 || run.len() >= max_bytes {
+            if *offset != start + joined.len() as u64 || joined.len() >= max_bytes {
                 break;
             }
-            run.extend_from_slice(page);
+            joined.extend_from_slice(page);
         }
-        self.position = start + run.len() as u64;
+        self.position = start + joined.len() as u64;
         start
     }
 }
@@ -73,12 +73,12 @@ mod tests {
         }
         let mut page = [0; 2];
         assert!(!buffer.read(12, &mut page) && buffer.read(14, &mut page) && page == [5, 5]);
-        let (mut runs, mut run) = (Vec::new(), Vec::new());
+        let (mut writes, mut joined) = (Vec::new(), Vec::new());
         while buffer.bytes() > 0 {
-            let offset = buffer.next_run(100, &mut run);
-            buffer.remove(offset..offset + run.len() as u64);
-            runs.push((offset, run.clone()));
+            let offset = buffer.next_write(100, &mut joined);
+            buffer.remove(offset..offset + joined.len() as u64);
+            writes.push((offset, joined.clone()));
         }
-        assert_eq!(runs, [(0, vec![4, 4, 2, 2]), (8, vec![1, 1]), (14, vec![5, 5])]);
+        assert_eq!(writes, [(0, vec![4, 4, 2, 2]), (8, vec![1, 1]), (14, vec![5, 5])]);
     }
 }

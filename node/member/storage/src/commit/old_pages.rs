@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::attempt::Attempt;
-use super::overlay::OverlayTable;
-use super::read_pool::Batch;
-use super::store_file::StoreFile;
-use super::tables::StoredTable;
+use crate::attempt::Attempt;
+use crate::overlay::OverlayTable;
+use crate::read_pool::Batch;
+use crate::store_file::StoreFile;
+use crate::tables::StoredTable;
 
 /// Maximum number of changes whose pages are fetched together.
 const STEP_CHANGES: usize = 128;

@@ -1,7 +1,7 @@
 //! Writes the changes of one table to redb: first the pieces of large values, then the records, then the removal of unused pieces.
 //!
 //! New keys that have no stored key between them are inserted with a cursor, which fills each page. Single inserts would split
-//! pages in the middle, and leave them half empty. Snapshots, restores and keys with counters all arrive in such runs.
+//! pages in the middle, and leave them half empty. Snapshots, restores and keys with counters all arrive in this way.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
@@ -9,16 +9,16 @@ use std::ops::Bound;
 use bytes::Bytes;
 use redb::{CursorError, Error, ReadableTable, Table};
 
-use super::checkpoint_progress::Progress;
 use super::old_pages::OldPages;
-use super::overlay::OverlayTable;
-use super::overlay_key::OverlayKey;
-use super::page::{PAGE_BYTES, u64_at};
-use super::pieces::{Head, NEXT_ID_KEY, Pieces, cut, is_large};
-use super::seal::{seal, unseal};
-use super::store_file::Damage;
+use crate::checkpoint_progress::Progress;
+use crate::overlay::OverlayTable;
+use crate::overlay_key::OverlayKey;
+use crate::page::{PAGE_BYTES, u64_at};
+use crate::pieces::{Head, NEXT_ID_KEY, Pieces, cut, is_large};
+use crate::seal::{seal, unseal};
+use crate::store_file::Damage;
 
-/// Maximum number of new keys between two searches for a run. Random keys form no runs, and each search reads pages.
+/// Maximum number of new keys between two searches for a gap to fill. Random keys fill none, and each search reads pages.
 const MAX_SEARCH_PAUSE: usize = 64;
 
 type Changes<'a> = btree_map::Iter<'a, OverlayKey, Option<Bytes>>;
@@ -122,8 +122,8 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
             let old = old.filter(|_| !self.ids.contains_key(key));
             self.unused.extend(old.and_then(|stored| Some(Head::decode(key, stored.value())?.pieces)));
             if new_keys >= pause && !is_damaged(self.damage) {
-                let has_run = self.insert_run(key, &mut changes)?;
-                (new_keys, pause) = (0, if has_run { 1 } else { MAX_SEARCH_PAUSE.min(2 * pause) });
+                let has_filled = self.fill_gap(key, &mut changes)?;
+                (new_keys, pause) = (0, if has_filled { 1 } else { MAX_SEARCH_PAUSE.min(2 * pause) });
             }
             self.progress.changed(1 + later - changes.len());
         }
@@ -131,16 +131,16 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     }
 
     /// Inserts the changes between `after` and the next stored key, if they fill a page. Returns whether they did.
-    fn insert_run(&mut self, after: &[u8], changes: &mut Changes<'a>) -> Result<bool, Error> {
+    fn fill_gap(&mut self, after: &[u8], changes: &mut Changes<'a>) -> Result<bool, Error> {
         let mut cursor = self.table.lower_bound_mut(Bound::Excluded(after))?;
         let end = cursor.peek_next()?.map(|(key, _)| key.value().to_vec());
-        let run = changes.clone().take_while(|(key, _)| end.as_ref().is_none_or(|end| key.bytes() < end));
+        let in_gap = changes.clone().take_while(|(key, _)| end.as_ref().is_none_or(|end| key.bytes() < end));
         let mut bytes = 0;
-        let fills_page = run.clone().any(|(key, value)| {
+        let fills_page = in_gap.clone().any(|(key, value)| {
             bytes += value.as_ref().map_or(0, |value| key.bytes().len() + value.len()) as u64;
             bytes >= PAGE_BYTES
         });
-        for (key, value) in run.take_while(|_| fills_page && !is_damaged(self.damage)) {
+        for (key, value) in in_gap.take_while(|_| fills_page && !is_damaged(self.damage)) {
             changes.next();
             // No stored key is in this range, so a deletion has nothing to do.
             let Some(value) = value else { continue };

@@ -6,19 +6,22 @@
 //! A replica's table that was damaged or set aside is renamed instead of deleted. A lane keeps the last such table as evidence,
 //! unless its disk is short of space.
 
+mod old_pages;
+mod table_writer;
+
 use std::sync::Arc;
 
 use annulus_core::state::TableId;
 use redb::{Database, Error, TableDefinition, TableHandle, WriteTransaction};
 
-use super::old_pages::OldPages;
-use super::overlay::{Overlay, OverlayTable};
-use super::page::PAGE_BYTES;
-use super::pieces::is_large;
-use super::store::{Damaged, Metadata};
-use super::store_file::{Reading, StoreFile};
-use super::table_writer::{TableWriter, is_damaged};
-use super::tables::{Damages, Tables, table_name};
+use self::old_pages::OldPages;
+use self::table_writer::{TableWriter, is_damaged};
+use crate::overlay::{Overlay, OverlayTable};
+use crate::page::PAGE_BYTES;
+use crate::pieces::is_large;
+use crate::store::{Damaged, Metadata};
+use crate::store_file::{Reading, StoreFile};
+use crate::tables::{Damages, Tables, table_name};
 
 /// Prefix of the name of the table that is kept as evidence.
 const EVIDENCE_PREFIX: &str = "evidence.";
