@@ -58,6 +58,12 @@ pub enum Fault {
     AppendDelayed,
     /// A page was read outside a round.
     PageFetched,
+    /// A checkpoint has increased the number of sorted runs.
+    RunAdded,
+    /// A checkpoint has reduced it.
+    RunsMerged,
+    /// A lane had runs while its disk was full.
+    RunsOnFullDisk,
     /// An append was dropped, because too many others waited.
     AppendQueueFull,
     MoveStarted,
@@ -162,7 +168,7 @@ pub enum Fault {
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 80] = [
+pub const ALL: [Fault; 83] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -188,6 +194,9 @@ pub const ALL: [Fault; 80] = [
     Fault::WriteQueueFull,
     Fault::AppendDelayed,
     Fault::PageFetched,
+    Fault::RunAdded,
+    Fault::RunsMerged,
+    Fault::RunsOnFullDisk,
     Fault::AppendQueueFull,
     Fault::MoveStarted,
     Fault::MoveFinished,

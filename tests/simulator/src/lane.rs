@@ -455,7 +455,13 @@ impl LaneThreads {
             }
             LaneEvent::Checkpointed(checkpointed) => {
                 self.flow.checkpointed(checkpointed.follow_up());
+                let before = self.lane.state().statistics().runs;
                 self.lane.state_mut().checkpointed(checkpointed);
+                let after = self.lane.state().statistics().runs;
+                self.counters.add(Fault::RunAdded, u64::from(after > before));
+                self.counters.add(Fault::RunsMerged, u64::from(after < before));
+                self.counters
+                    .add(Fault::RunsOnFullDisk, u64::from(before > 0 && self.volume.state() == DiskState::Full));
                 self.layering += 1;
             }
             LaneEvent::DiskFull(full) => self.flow.set_wal_full(&mut self.lane, full),

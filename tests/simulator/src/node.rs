@@ -263,7 +263,13 @@ impl Member {
             log_budget: scenario.log_budget,
         };
         let now = self.clock.at(env.events.now());
-        let options = Options { cache_bytes: scenario.cache_bytes, wal_step_bytes: 16 << 10, wal_spares: 2 };
+        // The profiles with large overlays measure the costs of real members.
+        let runs = if scenario.limits.overlay_bytes < 1 << 20 {
+            storage::RunLimits::TINY
+        } else {
+            storage::RunLimits::DEFAULT
+        };
+        let options = Options { cache_bytes: scenario.cache_bytes, wal_step_bytes: 16 << 10, wal_spares: 2, runs };
         if self.map.is_none() && !scenario.needs_bootstrap && self.index < scenario.members {
             self.map = Some(Arc::clone(first));
         }

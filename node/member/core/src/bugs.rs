@@ -186,10 +186,14 @@ pub enum Bug {
     RenewalStarved,
     /// A lane serves the requests of all clients in the order of their arrival.
     ClientsShareOneQueue,
+    /// A merge of sorted runs drops their tombstones.
+    MergeLosesDelete,
+    /// A get does not search the oldest sorted run of a table.
+    RunSkipped,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 70] = [
+pub const ALL: [(&str, Bug); 72] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -260,6 +264,8 @@ pub const ALL: [(&str, Bug); 70] = [
     ("late-read-misses-writes", Bug::LateReadMissesWrites),
     ("renewal-starved", Bug::RenewalStarved),
     ("clients-share-one-queue", Bug::ClientsShareOneQueue),
+    ("merge-loses-delete", Bug::MergeLosesDelete),
+    ("run-skipped", Bug::RunSkipped),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

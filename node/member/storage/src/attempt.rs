@@ -17,12 +17,16 @@ use super::read_pool::{Batch, Job, ReadPool};
 const MAX_MISSING_BYTES: u64 = 1 << 20;
 /// One piece of work may hold this much, or the limit of the pool if that is more. For further pages, its round waits for the disk.
 const MAX_HELD_BYTES: usize = 16 << 20;
+/// Number of pages that a range of a checkpoint fetches after a missing one.
+const CHECKPOINT_WINDOW: usize = 16;
 
 /// The way in which one reader gets the pages that are not in the cache. Between attempts, it waits for them.
 pub(super) struct Attempt {
-    pub(super) pool: Arc<ReadPool>,
+    pool: Arc<ReadPool>,
     /// Minimum number of pages that a range fetches.
     min_window: usize,
+    /// Whether a round waits while this reader does.
+    blocks_lane: bool,
     waits: Cell<bool>,
     held: RefCell<Option<Arc<Batch>>>,
     /// By offset and size.
@@ -33,7 +37,26 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) fn new(pool: &Arc<ReadPool>, min_window: usize) -> Self {
         let (held, missing, missing_bytes) = Default::default();
-        Self { pool: Arc::clone(pool), min_window, waits: Cell::new(true), held, missing, missing_bytes }
+        Self {
+            pool: Arc::clone(pool),
+            min_window,
+            blocks_lane: true,
+            waits: Cell::new(true),
+            held,
+            missing,
+            missing_bytes,
+        }
+    }
+
+    /// Returns a reader for the thread of checkpoints, whose ranges are long.
+    pub(super) fn of_checkpoint(pool: &Arc<ReadPool>) -> Self {
+        Self { blocks_lane: false, ..Self::new(pool, CHECKPOINT_WINDOW) }
+    }
+
+    pub(super) fn count_blocking_read(&self) {
+        if self.blocks_lane {
+            self.pool.count_blocking_read();
+        }
     }
 
     pub(super) fn begin(&self, earlier: Option<Arc<dyn Fetch>>) {

@@ -1,4 +1,4 @@
-//! Reads the tree of one table through the caches. Verifies every page against its parent.
+//! Reads the tree of one table or run through the caches. Verifies every page against its parent.
 //!
 //! ```text
 //!  held by the attempt ─▶ the lane's cache ─▶ the kernel's cache ─┬─▶ in an attempt: a job for the pool
@@ -15,21 +15,24 @@ use redb::{Database, ReadTransaction};
 use super::attempt::Attempt;
 use super::page::Link;
 use super::page_cache::CachedPage;
+use super::pieces::Head;
 use super::read_pool::Batch;
 use super::store_file::{Damage, StoreFile};
 use super::tree::BadPage;
 
 /// Keeps redb from reusing the pages of one commit.
 pub(super) struct Committed {
-    pub(super) transaction: ReadTransaction,
+    pub(super) _transaction: ReadTransaction,
     /// A database writes another commit when it is closed.
     pub(super) _database: Arc<Database>,
 }
 
-/// The tree of a table as of one commit.
+/// The tree of a table or a run as of one commit.
 pub(super) struct CachedTree {
     /// `None` if the table is empty.
     pub(super) root: Option<Link>,
+    /// Includes pieces and the parts of a filter.
+    pub(super) records: usize,
     pub(super) store: Arc<StoreFile>,
     pub(super) damage: Damage,
     pub(super) _committed: Arc<Committed>,
@@ -39,6 +42,8 @@ pub(super) struct CachedTree {
 pub(super) enum Stop {
     Missing,
     Bad(BadPage),
+    /// A record does not have its checksum.
+    BadRecord,
 }
 
 /// The progress of a range.
@@ -69,6 +74,18 @@ impl CachedTree {
         Ok(Some(read(page.value(at).ok_or_else(|| invalid(link))?)))
     }
 
+    /// Adds the missing pages of a record and of its pieces to the attempt. The read that needs them reports an error.
+    pub(super) fn read_ahead(self: &Arc<Self>, attempt: &Attempt, key: &[u8]) {
+        if attempt.has_room() && self.damage.get().is_none() {
+            let _ = self.get(attempt, key, |stored| self.read_pieces_ahead(attempt, key, stored));
+        }
+    }
+
+    pub(super) fn read_pieces_ahead(self: &Arc<Self>, attempt: &Attempt, key: &[u8], stored: &[u8]) {
+        let pieces = Head::decode(key, stored).into_iter().flat_map(|head| head.pieces.keys());
+        pieces.take_while(|_| attempt.has_room()).for_each(|piece| drop(self.get(attempt, &piece, |_| ())));
+    }
+
     /// Visits the records with `from <= key < to` in key order.
     pub(super) fn range(
         self: &Arc<Self>,
@@ -89,9 +106,9 @@ impl CachedTree {
             result => result?,
         };
         let page = cached.parsed();
-        let (first, end) = (page.position(from), page.position(walk.to));
+        let entries = page.entries_in(from, walk.to);
         if !page.is_leaf {
-            for at in first..=end {
+            for at in entries {
                 let child = page.child(at).ok_or_else(|| invalid(link))?;
                 if self.walk(walk, child, std::mem::take(&mut from))?.is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -101,7 +118,7 @@ impl CachedTree {
             return Ok(walk.skip_page());
         } else {
             walk.visited_leaves += 1;
-            for record in page.records(first..end.max(first)).ok_or_else(|| invalid(link))? {
+            for record in page.records(entries).ok_or_else(|| invalid(link))? {
                 let (key, value) = record.ok_or_else(|| invalid(link))?;
                 if (walk.visit)(key, value).is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -112,7 +129,7 @@ impl CachedTree {
     }
 
     /// Returns a page on the path to `key`.
-    fn page(self: &Arc<Self>, attempt: &Attempt, link: Link, key: &[u8]) -> Result<CachedPage, Stop> {
+    pub(super) fn page(self: &Arc<Self>, attempt: &Attempt, link: Link, key: &[u8]) -> Result<CachedPage, Stop> {
         let is_current = |page: &CachedPage| page.checksum == link.checksum;
         // A held page is not looked up in the cache, where the second attempt of a scan would count as another use.
         let held = attempt.held(link.offset).filter(is_current);
@@ -125,7 +142,7 @@ impl CachedTree {
         if attempt.waits() {
             let page = self.read(link);
             if self.store.is_cold() {
-                attempt.pool.count_blocking_read();
+                attempt.count_blocking_read();
             }
             return page;
         }
@@ -183,6 +200,6 @@ fn descend(
     }
 }
 
-fn invalid(link: Link) -> Stop {
+pub(super) fn invalid(link: Link) -> Stop {
     Stop::Bad(BadPage { offset: link.offset, bytes: link.len(), source: None })
 }

@@ -31,9 +31,10 @@ use annulus_core::flow::FollowUp;
 use redb::Database;
 
 use super::checkpoint_stages::{Checkpointed, Frozen, Segment};
-use super::commit::Commit;
+use super::commit::{Commit, Schedule, fetched};
 use super::disk::Disk;
 use super::error::{Error, Result};
+use super::options::RunLimits;
 use super::store::Metadata;
 use super::store_file::{PacingBypass, Release, Released, StoreFile};
 use super::tables::{Damages, Tables};
@@ -66,6 +67,8 @@ pub struct Checkpointer {
     /// Bytes of unused pages that the file system did not take back.
     pub(super) reusable: u64,
     pub(super) recent: Recent,
+    pub(super) schedule: Schedule,
+    pub(super) limits: RunLimits,
 }
 
 /// The last checkpoints, which decide how many unused pages the file keeps.
@@ -103,19 +106,21 @@ impl Checkpointer {
             sequence: segment.sequence,
             ..self.metadata
         };
-        let is_short_of_space = self.volume.is_short_of_space();
-        let Frozen { overlay, allows_pieces } = frozen;
+        let Frozen { overlay, allowed } = frozen;
         let (database, store, before) = (&self.database, &self.store, self.store.written_bytes());
+        let (spare, had_runs) = (self.volume.spare(), self.has_runs());
         let commit = Commit {
             database,
             store,
             tables: &self.tables,
+            overlay: &overlay,
             damages: &mut self.damages,
-            is_short_of_space,
-            allows_pieces,
+            schedule: &mut self.schedule,
+            limits: &self.limits,
+            spare,
+            allowed,
         };
-        self.metadata =
-            commit.run(&overlay, metadata).map_err(|source| Error::store("checkpoint", &store.path, source))?;
+        self.metadata = commit.run(metadata).map_err(|source| Error::store("checkpoint", &store.path, source))?;
         let written_bytes = self.store.written_bytes() - before;
         let kept_bytes = written_bytes + std::mem::replace(&mut self.recent.written_bytes, written_bytes);
         let is_busy = written_bytes >= BUSY_BYTES && !overlay.is_empty();
@@ -128,16 +133,27 @@ impl Checkpointer {
             self.release_surplus(Release { kept_bytes, min_range_bytes, max_ranges: MAX_RELEASED_RANGES })
                 .unwrap_or_default()
         };
-        self.recent.until_free =
-            if overlay.is_empty() { self.recent.until_free.saturating_sub(1) } else { CHECKPOINTS_TO_FREE };
+        self.recent.until_free = if overlay.is_empty() && !had_runs {
+            self.recent.until_free.saturating_sub(1)
+        } else {
+            CHECKPOINTS_TO_FREE
+        };
         let follow_up = match self.recent {
             Recent { is_releasing: true, .. } if !is_busy => FollowUp::Soon,
+            Recent { .. } if had_runs && spare.is_short => FollowUp::Soon,
             Recent { until_free: 0, .. } => FollowUp::NotNeeded,
             Recent { .. } => FollowUp::Useful,
         };
-        self.tables = Tables::open(&self.database, &self.store, &mut self.damages, self.metadata.has_pieces)?;
+        self.tables =
+            self.tables.open_next(&self.database, &self.store, &mut self.damages, self.metadata.used, &self.limits)?;
+        // Otherwise the next requests would have to read the new filters.
+        fetched(&self.store, |attempt| self.tables.with_runs().for_each(|stored| stored.runs.load_filters(attempt)));
         let (tables, replaced) = (self.tables.clone(), std::mem::take(&mut *self.store.checkpoint_reads()).replaced);
         Ok(Checkpointed { tables, replaced, segment, number: metadata.checkpoint, follow_up })
+    }
+
+    fn has_runs(&self) -> bool {
+        self.tables.with_runs().next().is_some()
     }
 
     /// Releases unused pages if there are many more than the next checkpoints need.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use annulus_core::flow::FollowUp;
 
 use super::overlay::Overlay;
+use super::store::Formats;
 use super::tables::Tables;
 
 /// An immutable overlay that is waiting for its checkpoint.
 #[derive(Debug)]
 pub struct Frozen {
     pub(super) overlay: Arc<Overlay>,
-    pub(super) allows_pieces: bool,
+    pub(super) allowed: Formats,
 }
 
 impl Frozen {

@@ -18,7 +18,7 @@ use super::*;
 const FILE: &str = "lane-0/state.redb";
 const PAGE: usize = 4096;
 /// Without a cache, every read reaches the disk.
-const OPTIONS: Options = Options { cache_bytes: 0, wal_step_bytes: 1024, wal_spares: 0 };
+const OPTIONS: Options = Options { cache_bytes: 0, wal_step_bytes: 1024, wal_spares: 0, runs: RunLimits::DEFAULT };
 const FIRST: TableId = TableId { group: GroupId(1), generation: 1 };
 const SECOND: TableId = TableId { group: GroupId(2), generation: 1 };
 /// With long keys, this many records make a tree of three levels.
@@ -347,4 +347,51 @@ fn a_failed_sync_that_redb_has_ignored_fails_the_next_commit() {
     assert!(format!("{error:?}").contains("an earlier sync failed") && !error.is_damage(), "{error:?}");
     let lane = open(&disk.after_kill(), Some(mark)).unwrap();
     assert!(!is_right_or_damaged(&lane, SECOND, &records(0..10, 9)));
+}
+
+/// Changes every fourth record, so that each leaf gets one change.
+fn scatter(lane: &mut OpenedLane, expected: &mut Records, round: usize) -> Result<Mark> {
+    lane.checkpointer.limits = RunLimits { batch_records: 16, idle_records: 64, merge_percent: 250, ..RunLimits::TINY };
+    let changed = records((round % 4..RECORDS).step_by(4), round as u8);
+    put(lane, FIRST, &changed);
+    expected.extend(changed);
+    lane.state.delete(FIRST, key(round * 7));
+    expected.remove(&key(round * 7)[..]);
+    checkpoint(lane)
+}
+
+/// The runs have leaves, branches and filters, and one of their merges is unfinished.
+#[test]
+fn a_flipped_bit_in_any_page_of_a_run_is_found_by_a_check_and_no_read_or_merge_uses_it() {
+    let (disk, ..) = volume();
+    let (mut lane, mut expected) = (open(&disk, None).unwrap(), records(0..RECORDS, 9));
+    (0..4).for_each(|round| _ = scatter(&mut lane, &mut expected, round).unwrap());
+    let (runs, file) = (&lane.checkpointer.tables.get(FIRST).unwrap().runs.list, disk.read(FILE));
+    assert!(runs.windows(2).any(|pair| pair[1].span.is_output_of(pair[0].span)));
+    let trees = lane.checkpointer.store.trees();
+    let offsets = Vec::from_iter(runs.iter().flat_map(|run| trees.own_pages(run.tree.root).unwrap()));
+    let pages = Vec::from_iter(pages_in_use(&file).into_iter().filter(|page| offsets.contains(&(page.start as u64))));
+    assert!(pages.len() >= 30, "the runs have {} pages", pages.len());
+    for (number, page) in pages.into_iter().enumerate() {
+        let open_damaged = || {
+            let (disk, mut flipped) = (disk.after_kill(), file.clone());
+            flipped[page.start + number * 613 % page.len()] ^= 1 << (number % 8);
+            disk.write(FILE, flipped);
+            open(&disk, None).unwrap()
+        };
+        assert!(read(&*open_damaged().state.disk_view(FIRST).unwrap()).is_none());
+        assert!(is_right_or_damaged(&open_damaged(), FIRST, &expected));
+        let (mut lane, mut expected) = (open_damaged(), expected.clone());
+        (4..7).for_each(|round| _ = scatter(&mut lane, &mut expected, round).unwrap());
+        tests::rest(&mut lane);
+        is_right_or_damaged(&lane, FIRST, &expected);
+        // The second round deletes the evidence.
+        for _ in 0..2 {
+            lane.state.set_aside(FIRST);
+            put(&mut lane, FIRST, &records(0..3, 1));
+            checkpoint(&mut lane).unwrap();
+        }
+        assert!(!is_right_or_damaged(&lane, FIRST, &records(0..3, 1)) && lane.state.statistics().runs == 0);
+        assert!(!is_right_or_damaged(&lane, SECOND, &records(0..10, 9)));
+    }
 }

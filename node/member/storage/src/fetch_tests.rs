@@ -9,14 +9,15 @@ use annulus_core::map::level::SUPPORTED;
 use annulus_core::state::{Error as StateError, State};
 use bytes::Bytes;
 
+use super::commit::OldPages;
 use super::memory_disk::MemoryDisk;
-use super::old_pages::OldPages;
 use super::read_pool::{Batch, Job};
 use super::tests::{all, checkpoint, table};
 use super::*;
 
 const KEYS: usize = 30_000;
-const OPTIONS: Options = Options { cache_bytes: 512 << 10, wal_step_bytes: 1024, wal_spares: 0 };
+const OPTIONS: Options =
+    Options { cache_bytes: 512 << 10, wal_step_bytes: 1024, wal_spares: 0, runs: RunLimits::DEFAULT };
 
 struct Cold {
     disk: Arc<MemoryDisk>,
@@ -95,6 +96,22 @@ impl Cold {
             state.range(table(1), b"", None, visit).map(|()| count)
         })
     }
+}
+
+#[test]
+fn reads_through_runs_never_wait_and_need_few_attempts() {
+    let mut cold = Cold::new(KEYS, 256);
+    cold.lane.state.set_format_level(SUPPORTED);
+    for round in 0..4 {
+        (round..KEYS).step_by(20).for_each(|number| cold.lane.state.put(table(1), key(number), vec![2; 256].into()));
+        checkpoint(&mut cold.lane);
+    }
+    cold.disk = cold.disk.after_kill();
+    cold.lane = open_lane(&(Arc::clone(&cold.disk) as Arc<dyn Disk>), 0, None, &OPTIONS).unwrap();
+    assert_eq!(cold.lane.state.statistics().runs, 4);
+    let attempts = [cold.get(&key(9000)), cold.get(&key(20_001)), cold.count(10).1, cold.count(1000).1];
+    assert!(attempts.iter().zip([4, 2, 3, 12]).all(|(found, most)| *found <= most), "{attempts:?}");
+    assert_eq!(cold.count(usize::MAX).0, KEYS);
 }
 
 #[test]
@@ -253,11 +270,9 @@ fn a_failed_read_of_several_pages_is_no_damage_and_is_not_repeated() {
 fn after_a_failed_read_a_checkpoint_leaves_the_pages_of_that_step_to_redb() {
     let mut cold = Cold::new(1000, 256);
     cold.get(&key(0));
-    (100..150).for_each(|number| cold.lane.state.put(table(1), key(number), Bytes::new()));
-    let (frozen, Checkpointer { store, tables, .. }) = (cold.lane.state.freeze().unwrap(), &cold.lane.checkpointer);
-    let (stored, changes) = (tables.get(table(1)).map(AsRef::as_ref), &frozen.overlay.tables[&table(1)]);
+    let (keys, Checkpointer { store, tables, .. }) = (Vec::from_iter((100..150).map(key)), &cold.lane.checkpointer);
     cold.disk.settings().failing_reads = 1;
-    OldPages::new(store, stored, changes, |_, _| true).before(&key(100));
+    OldPages::new(tables.get(table(1)).map(|stored| &stored.tree), keys.iter().map(|key| &key[..])).before(&key(100));
     assert_eq!((cold.disk.settings().failing_reads, store.pool.blocking_reads()), (0, 0));
 }
 

@@ -42,6 +42,8 @@ mod identity;
 mod kernel_cache;
 #[cfg(test)]
 mod memory_disk;
+#[cfg(test)]
+mod model_tests;
 mod options;
 mod overlay;
 mod overlay_key;
@@ -49,12 +51,17 @@ mod page;
 mod page_cache;
 mod pieces;
 mod read_pool;
+#[cfg(test)]
+mod run_tests;
+mod runs;
 mod seal;
 #[cfg(test)]
 mod space_tests;
 mod state;
 mod store;
 mod store_file;
+mod stored_table;
+mod table_names;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -73,17 +80,20 @@ pub use self::directory::Directory;
 pub use self::disk::{Disk, DiskFile, Space};
 pub use self::error::{Error, Result};
 pub use self::identity::{Identity, IdentityFile, Mark};
-pub use self::options::Options;
+pub use self::options::{Options, RunLimits};
 pub use self::read_pool::ReadPool;
 pub use self::state::LaneState;
 pub use self::store_file::PacingBypass;
+pub use self::tables::Statistics;
 pub use self::tree::pages_in_use;
 pub use self::volume::{LaneSpace, RESERVE, Volume, WeakVolume};
 pub use self::wal::{DroppedTail, Wal};
 
 use self::checkpoint::Recent;
-use self::store::Metadata;
-use self::tables::{Damages, Tables, parse_table_name};
+use self::commit::Schedule;
+use self::store::{Formats, Metadata};
+use self::table_names::parse_table_name;
+use self::tables::{Damages, Tables};
 use self::volume::LANE_PREFIX;
 use self::wal::recover::{Recovered, Start, has_segments, recover};
 
@@ -126,12 +136,23 @@ pub fn open_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, options: &
     let found = wal.mark_at(metadata.checkpoint);
     let damaged = damaged.into_iter().filter_map(|(name, reason)| Some((parse_table_name(&name)?, reason)));
     let mut damages: Damages = damaged.map(|(table, reason)| (table, Arc::new(reason.into()))).collect();
-    let tables = Tables::open(&database, &store, &mut damages, metadata.has_pieces)?;
+    let tables = Tables::default().open_next(&database, &store, &mut damages, metadata.used, &options.runs)?;
     let state = LaneState::new(tables.clone(), &store);
     let volume = Volume::of(disk);
-    let (reusable, recent) = (0, Recent::default());
-    let checkpointer =
-        Checkpointer { database, store, tables, damages, metadata, pacing_bypass, volume, reusable, recent };
+    let (reusable, recent, schedule, limits) = (0, Recent::default(), Schedule::default(), options.runs);
+    let checkpointer = Checkpointer {
+        database,
+        store,
+        tables,
+        damages,
+        metadata,
+        pacing_bypass,
+        volume,
+        reusable,
+        recent,
+        schedule,
+        limits,
+    };
     Ok(OpenedLane { state, wal, checkpointer, replay: rounds, mark: found })
 }
 
@@ -143,7 +164,12 @@ fn create_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, directory: &
     if mark.is_some() || has_segments(&**disk, directory)? {
         return Err(Error::LostState { lane, reason: format!("`{}` is missing", disk.path(name)) });
     }
-    store::create(disk, directory, name, Metadata { lane, checkpoint: 0, segment: 1, sequence: 1, has_pieces: false })
+    store::create(
+        disk,
+        directory,
+        name,
+        Metadata { lane, checkpoint: 0, segment: 1, sequence: 1, used: Formats::default() },
+    )
 }
 
 /// A lane may be ahead of its mark, never behind it.

@@ -22,12 +22,14 @@ pub(super) struct Bytes {
     written: Vec<Range<usize>>,
     /// Blocks that take space.
     blocks: BTreeSet<usize>,
+    /// The length that was set last. A power loss does not tear that change.
+    set_bytes: usize,
 }
 
 impl Bytes {
     fn new(bytes: Vec<u8>) -> Self {
         let blocks = (0..bytes.len().div_ceil(BLOCK_BYTES)).collect();
-        Self { synced: bytes.clone(), current: bytes, written: Vec::new(), blocks }
+        Self { synced: bytes.clone(), current: bytes, written: Vec::new(), blocks, set_bytes: 0 }
     }
 
     fn sync(&mut self) {
@@ -52,6 +54,8 @@ pub(super) struct Settings {
     /// Total size of the disk.
     pub(super) size: Option<u64>,
     pub(super) syncs_fail: bool,
+    /// After this number of writes and syncs, all further ones fail.
+    pub(super) steps_left: Option<usize>,
 }
 
 type Files = BTreeMap<String, Arc<Mutex<Bytes>>>;
@@ -80,7 +84,7 @@ impl MemoryDisk {
                 let start = number * SECTOR_BYTES;
                 let unchanged = bytes.synced.get(start..start + sector.len()) == Some(sector);
                 if !unchanged && keep() {
-                    found.resize(found.len().max(start + sector.len()), 0);
+                    found.resize(found.len().max(start + sector.len()).max(bytes.set_bytes), 0);
                     found[start..start + sector.len()].copy_from_slice(sector);
                 }
             }
@@ -197,6 +201,15 @@ struct MemoryFile {
     settings: Arc<Mutex<Settings>>,
 }
 
+impl MemoryFile {
+    fn count_step(&self) -> io::Result<()> {
+        if let Some(left) = &mut lock(&self.settings).steps_left {
+            *left = left.checked_sub(1).ok_or_else(|| io::Error::other("planned"))?;
+        }
+        Ok(())
+    }
+}
+
 impl DiskFile for MemoryFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         lock(&self.settings).reads += 1;
@@ -213,6 +226,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn write_at(&self, offset: u64, written: &[u8]) -> io::Result<()> {
+        self.count_step()?;
         let start = usize::try_from(offset).expect("small");
         let blocks = start / BLOCK_BYTES..(start + written.len()).div_ceil(BLOCK_BYTES);
         let size = lock(&self.settings).size;
@@ -242,11 +256,13 @@ impl DiskFile for MemoryFile {
         let len = usize::try_from(len).expect("small");
         let mut bytes = lock(&self.bytes);
         bytes.current.resize(len, 0);
+        bytes.set_bytes = len;
         bytes.blocks.retain(|block| block * BLOCK_BYTES < len);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.count_step()?;
         let fails = lock(&self.settings).syncs_fail;
         let mut bytes = lock(&self.bytes);
         if fails {

@@ -18,7 +18,8 @@ use bytes::Bytes;
 
 use super::attempt::Attempt;
 use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
-use super::tables::{StoredTable, Tables};
+use super::stored_table::StoredTable;
+use super::tables::Tables;
 
 /// Memory overhead of a record: two handles, their reference counts, the key's prefix and a share of the tree's nodes.
 const RECORD_OVERHEAD_BYTES: usize = 176;
@@ -31,6 +32,10 @@ const PAGE_BYTES: u64 = 4096;
 const REPLACED_PAGES: u64 = 2;
 /// The same for its pieces: a leaf with two halves, that leaf's parent, and the parent of the other pieces.
 const REPLACED_PAGES_OF_PIECES: u64 = 3;
+/// Upper bound on the space that the removal of a key from one run takes.
+pub(super) const REMOVAL_BYTES: u64 = REPLACED_PAGES * PAGE_BYTES;
+/// Upper bound on the space that a change without a large value takes in a table.
+pub(super) const CHANGE_BYTES: u64 = (1 + REPLACED_PAGES + REPLACED_PAGES_OF_PIECES) * PAGE_BYTES;
 /// redb's overhead per record, plus our checksum.
 const STORED_OVERHEAD_BYTES: u64 = 32;
 /// redb's metadata per commit: a fixed part, and a part for each page of the file.
@@ -63,12 +68,23 @@ struct Size {
     /// On the disk, if no two of them share a page.
     page_bytes: u64,
     records: u64,
+    large_records: u64,
 }
 
 impl Overlay {
     /// Whether nothing has changed.
     pub(super) fn is_empty(&self) -> bool {
         self.tables.is_empty()
+    }
+
+    /// Returns the number of changes.
+    pub(super) fn records(&self) -> u64 {
+        self.size.records
+    }
+
+    /// Whether the stored records of a table are gone.
+    pub(super) fn is_cleared(&self, table: TableId) -> bool {
+        self.tables.get(&table).is_some_and(|changes| changes.cleared)
     }
 
     /// Returns the overlay's size in memory.
@@ -78,9 +94,12 @@ impl Overlay {
 
     /// Returns an upper bound on the bytes that the records add to the redb file, before any pages are freed.
     pub(super) fn page_bytes(&self, stored: &Tables) -> u64 {
-        let of_pieces = if stored.has_pieces { self.size.records * REPLACED_PAGES_OF_PIECES * PAGE_BYTES } else { 0 };
+        let of_pieces = if stored.used.pieces { self.size.records * REPLACED_PAGES_OF_PIECES * PAGE_BYTES } else { 0 };
+        // The key of a large value must leave all runs. Each table can also get a new run.
+        let new_runs = if stored.most_runs > 0 { self.tables.len() as u64 } else { 0 };
+        let of_runs = (self.size.large_records * stored.most_runs + new_runs) * REMOVAL_BYTES;
         // However many records change, no page is replaced twice.
-        (self.size.page_bytes + of_pieces).min(stored.bytes + 2 * self.size.bytes as u64)
+        (self.size.page_bytes + of_pieces + of_runs).min(stored.bytes + 2 * self.size.bytes as u64)
     }
 
     /// Returns an upper bound on the bytes that a checkpoint of the overlay adds to the file.
@@ -159,7 +178,12 @@ impl Size {
             Some(_) if entry > PAGE_BYTES / 2 => entry.next_power_of_two().max(PAGE_BYTES),
             Some(_) => 2 * entry,
         };
-        Self { bytes: RECORD_OVERHEAD_BYTES + bytes, page_bytes: REPLACED_PAGES * PAGE_BYTES + added, records: 1 }
+        Self {
+            bytes: RECORD_OVERHEAD_BYTES + bytes,
+            page_bytes: REPLACED_PAGES * PAGE_BYTES + added,
+            records: 1,
+            large_records: u64::from(entry > PAGE_BYTES / 2),
+        }
     }
 
     fn add(&mut self, key: &Bytes, value: Option<&Bytes>) {
@@ -167,6 +191,7 @@ impl Size {
         self.bytes += record.bytes;
         self.page_bytes += record.page_bytes;
         self.records += record.records;
+        self.large_records += record.large_records;
     }
 
     fn remove(&mut self, key: &Bytes, value: Option<&Bytes>) {
@@ -174,6 +199,7 @@ impl Size {
         self.bytes -= record.bytes;
         self.page_bytes -= record.page_bytes;
         self.records -= record.records;
+        self.large_records -= record.large_records;
     }
 }
 

@@ -101,6 +101,11 @@ impl Link {
     }
 }
 
+/// Returns the number of records of a table from its definition in a catalog.
+pub(super) fn records_of(definition: &[u8]) -> usize {
+    u64_at(definition, 1).unwrap_or(0) as usize
+}
+
 /// A branch or a leaf.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Page<'a> {
@@ -136,7 +141,20 @@ impl<'a> Page<'a> {
 
     /// Returns the number of the first key that is not less than `key`, or the number of keys.
     pub(super) fn position(&self, key: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.keys);
+        self.position_from(0, key)
+    }
+
+    /// Returns the numbers of the records with `from <= key < to`, or of the children that may have such records.
+    pub(super) fn entries_in(&self, from: &[u8], to: &[u8]) -> Range<usize> {
+        let first = if from.is_empty() { 0 } else { self.position(from) };
+        // Most ranges are short, and end at the same place.
+        let is_longer = first < self.keys && self.key(first).is_some_and(|key| key < to);
+        let end = if is_longer { self.position_from(first + 1, to) } else { first };
+        first..end + usize::from(!self.is_leaf)
+    }
+
+    fn position_from(&self, mut low: usize, key: &[u8]) -> usize {
+        let mut high = self.keys;
         while low < high {
             let middle = low.midpoint(high);
             if self.key(middle).is_some_and(|found| found < key) { low = middle + 1 } else { high = middle }
@@ -147,6 +165,13 @@ impl<'a> Page<'a> {
     /// Returns a value of a leaf.
     pub(super) fn value(&self, number: usize) -> Option<&'a [u8]> {
         self.bytes.get(self.value_start(number)?..self.value_start(number + 1)?)
+    }
+
+    /// Returns the places of a key and its value in a leaf.
+    pub(super) fn bounds(&self, number: usize) -> Option<(Range<usize>, Range<usize>)> {
+        let key = self.key_start(number)?..self.key_start(number + 1)?;
+        let value = self.value_start(number)?..self.value_start(number + 1)?;
+        self.bytes.get(key.clone()).and(self.bytes.get(value.clone())).map(|_| (key, value))
     }
 
     /// Returns keys and values of a leaf with the default layout. It is faster than a lookup of each one.

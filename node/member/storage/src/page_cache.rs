@@ -14,6 +14,7 @@
 //! It can't report a missing page without reading it, and it does not prefer branches.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashTable;
@@ -25,6 +26,8 @@ const MAX_SHARDS: usize = 64;
 const MIN_SHARD_BYTES: usize = 512 << 10;
 /// Each queue of leaves may keep this fraction of a shard, whatever the other queues need.
 const LEAF_DIVISOR: usize = 8;
+/// Filters may take half of the cache, or this much if that is more.
+const MIN_RESERVABLE_BYTES: usize = 256 << 10;
 
 /// The content of a page. An offset is reused, so a reader must compare the checksum with that of its link.
 #[derive(Debug, Clone)]
@@ -37,6 +40,26 @@ pub(super) struct CachedPage {
 pub(super) struct PageCache {
     shards: Box<[Mutex<Shard>]>,
     shard_bytes: usize,
+    reserved_bytes: Arc<AtomicUsize>,
+}
+
+/// Memory of the cache that a filter uses, until this is dropped.
+#[derive(Debug)]
+pub(super) struct Reserved {
+    total: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Reserved {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +114,21 @@ impl PageCache {
         let shard = |_| {
             Mutex::new(Shard { departed: vec![0; shard_bytes / PAGE_BYTES as usize + 1].into(), ..Shard::default() })
         };
-        Self { shards: (0..shards).map(shard).collect(), shard_bytes }
+        Self { shards: (0..shards).map(shard).collect(), shard_bytes, reserved_bytes: Arc::default() }
+    }
+
+    pub(super) fn max_reserved_bytes(&self) -> usize {
+        (self.shard_bytes * self.shards.len() / 2).max(MIN_RESERVABLE_BYTES)
+    }
+
+    pub(super) fn can_reserve(&self, bytes: usize) -> bool {
+        self.reserved_bytes.load(Ordering::Relaxed) + bytes <= self.max_reserved_bytes()
+    }
+
+    /// Each shard gives up its part of the memory when it gets its next page.
+    pub(super) fn reserve(&self, bytes: usize) -> Reserved {
+        self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Reserved { total: Arc::clone(&self.reserved_bytes), bytes }
     }
 
     /// Returns a page, and counts that as a use.
@@ -117,7 +154,9 @@ impl PageCache {
         shard.remove(offset, None);
         if page.bytes.len() <= self.shard_bytes {
             shard.push(offset, page, class);
-            shard.shrink(self.shard_bytes);
+            shard.shrink(
+                self.shard_bytes.saturating_sub(self.reserved_bytes.load(Ordering::Relaxed) / self.shards.len()),
+            );
         }
     }
 

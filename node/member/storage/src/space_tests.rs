@@ -8,24 +8,10 @@ use redb::{ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
 use super::memory_disk::MemoryDisk;
 use super::store_file::Release;
-use super::tests::{all, checkpoint, key, open, table};
+use super::tests::{all, checkpoint, key, open, rest, table};
 use super::*;
 
 const FILE: &str = "lane-0/state.redb";
-
-/// Writes checkpoints without changes for as long as the checkpointer asks for them.
-fn rest(lane: &mut OpenedLane) {
-    for _ in 0..10 {
-        let (segment, frozen) = (lane.wal.rotate(&[]).unwrap(), lane.state.freeze().unwrap());
-        let checkpointed = lane.checkpointer.write(frozen, segment).unwrap();
-        let follow_up = checkpointed.follow_up();
-        lane.state.checkpointed(checkpointed);
-        if follow_up == annulus_core::flow::FollowUp::NotNeeded {
-            return;
-        }
-    }
-    panic!("the checkpoints of an idle lane never end");
-}
 
 fn numbered(number: usize) -> Bytes {
     format!("bench/{number:012}").into()
@@ -67,7 +53,7 @@ fn replaced_values_leave_no_pieces_behind() {
     for (bytes, pieces) in [(200_000, 4), (6000, 2), (2500, 1), (70_000, 2), (10, 0)] {
         (0..100).for_each(|place| lane.state.put(table(1), key(place), vec![7; bytes].into()));
         checkpoint(&mut lane);
-        let (name, transaction) = (tables::table_name(table(1)), lane.checkpointer.database.begin_read().unwrap());
+        let (name, transaction) = (table_names::table_name(table(1)), lane.checkpointer.database.begin_read().unwrap());
         let records = transaction.open_table(TableDefinition::<&[u8], &[u8]>::new(&name)).unwrap().len().unwrap();
         assert_eq!(records, 100 * (1 + pieces) + 1, "values of {bytes} bytes: heads, pieces and the next id");
     }
@@ -123,7 +109,7 @@ fn pieces_need_their_format_level() {
         lane.state.set_format_level(level);
         lane.state.put(table(1), key(level as u8), vec![7; 5000].into());
         checkpoint(&mut lane);
-        assert_eq!(lane.checkpointer.metadata.has_pieces, has_pieces);
+        assert_eq!(lane.checkpointer.metadata.used.pieces, has_pieces);
     }
     assert!(all(&lane.state, table(1)).iter().map(|(_, value)| value).eq(&[[7; 5000]; 2]));
 }

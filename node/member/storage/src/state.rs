@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use annulus_core::fetch::{Attempts, Fetch};
-use annulus_core::map::level::LARGE_STORE_LEVEL;
+use annulus_core::map::level::{LARGE_STORE_LEVEL, RUNS_LEVEL};
 use annulus_core::state::{Error, State, TableId, View, Visit};
 use bytes::Bytes;
 
@@ -20,8 +20,10 @@ use super::checkpoint_stages::{Checkpointed, Frozen};
 use super::overlay::{Layers, Overlay, OverlayTable};
 use super::pieces::is_reserved;
 use super::read_pool::ReadPool;
+use super::store::Formats;
 use super::store_file::StoreFile;
-use super::tables::{StoredTable, Tables};
+use super::stored_table::StoredTable;
+use super::tables::{Statistics, Tables};
 
 /// Number of pages that a snapshot fetches after a missing one. They fill about one chunk.
 const VIEW_WINDOW: usize = 32;
@@ -34,19 +36,24 @@ pub struct LaneState {
     stored: Tables,
     store: Arc<StoreFile>,
     attempt: Attempt,
-    /// Set from the format level at which a member can no longer be rolled back to a release without [pieces](super::pieces).
-    allows_pieces: bool,
+    /// Each is set from the format level at which a member can no longer be rolled back to a release without it.
+    allowed: Formats,
 }
 
 impl LaneState {
     pub(super) fn new(stored: Tables, store: &Arc<StoreFile>) -> Self {
         let (store, attempt) = (Arc::clone(store), Attempt::new(&store.pool, 0));
-        Self { active: Overlay::default(), frozen: None, allows_pieces: stored.has_pieces, stored, store, attempt }
+        Self { active: Overlay::default(), frozen: None, allowed: stored.used, stored, store, attempt }
     }
 
     /// Returns the queue of the reads that the runtime must run.
     pub fn read_pool(&self) -> &Arc<ReadPool> {
         &self.store.pool
+    }
+
+    /// Returns the figures of the last checkpoint.
+    pub fn statistics(&self) -> Statistics {
+        self.stored.statistics
     }
 
     /// Returns an upper bound on the disk space that the active overlay's records need, before redb frees any pages.
@@ -83,7 +90,7 @@ impl LaneState {
         let overlay = Arc::new(std::mem::take(&mut self.active));
         self.frozen = Some(Arc::clone(&overlay));
         self.store.progress.reset();
-        Some(Frozen { overlay, allows_pieces: self.allows_pieces })
+        Some(Frozen { overlay, allowed: self.allowed })
     }
 
     /// Switches reads from the frozen overlay to the new checkpoint. Returns the overlay, because dropping a large one
@@ -95,7 +102,7 @@ impl LaneState {
         let overlay = self.frozen.take().expect("a checkpoint has a frozen overlay");
         self.stored = checkpointed.tables;
         checkpointed.replaced.into_iter().for_each(|offset| self.store.cache.remove(offset));
-        Frozen { overlay, allows_pieces: self.allows_pieces }
+        Frozen { overlay, allowed: self.allowed }
     }
 
     fn frozen_view(&self, table: TableId, reads_disk: bool) -> Box<dyn View> {
@@ -209,7 +216,8 @@ impl State for LaneState {
     }
 
     fn set_format_level(&mut self, level: u16) {
-        self.allows_pieces |= level >= LARGE_STORE_LEVEL;
+        self.allowed.pieces |= level >= LARGE_STORE_LEVEL;
+        self.allowed.runs |= level >= RUNS_LEVEL;
     }
 }
 

@@ -19,14 +19,16 @@ const METADATA_KEY: &[u8] = b"about";
 /// Prefix of the keys that list the damaged tables, next to the metadata.
 const DAMAGED_PREFIX: &[u8] = b"damaged/";
 /// Format version of the file's content. A file has the lowest one that describes it, so that older releases can read it.
-const VERSION: u16 = 3;
+const VERSION: u16 = 4;
+/// The version of a file that has had pieces, but no runs.
+const VERSION_WITHOUT_RUNS: u16 = 3;
 /// The version of a file that has damaged tables, but no pieces.
 const VERSION_WITHOUT_PIECES: u16 = 2;
 /// The version of a file that has neither.
 const UNDAMAGED_VERSION: u16 = 1;
 
 /// redb's cache serves only checkpoints, which change the keys in their order.
-const REDB_CACHE_BYTES: usize = 1 << 20;
+pub(super) const REDB_CACHE_BYTES: usize = 1 << 20;
 
 /// The names of the damaged tables, with the reasons.
 pub(super) type Damaged = Vec<(String, String)>;
@@ -41,8 +43,15 @@ pub(super) struct Metadata {
     pub(super) segment: u64,
     /// The sequence of that segment's first record.
     pub(super) sequence: u64,
-    /// Whether any value was ever stored in [pieces](super::pieces).
-    pub(super) has_pieces: bool,
+    /// The formats that the file has ever had.
+    pub(super) used: Formats,
+}
+
+/// The stored formats that older releases can't read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Formats {
+    pub(super) pieces: bool,
+    pub(super) runs: bool,
 }
 
 impl Metadata {
@@ -53,6 +62,9 @@ impl Metadata {
         writer.u64(self.checkpoint);
         writer.u64(self.segment);
         writer.u64(self.sequence);
+        if version > VERSION_WITHOUT_RUNS {
+            writer.bool(self.used.pieces);
+        }
         writer.finish()
     }
 
@@ -69,7 +81,9 @@ impl Metadata {
         }
         let mut read = || {
             let (lane, checkpoint, segment, sequence) = (reader.u32()?, reader.u64()?, reader.u64()?, reader.u64()?);
-            Ok(Self { lane, checkpoint, segment, sequence, has_pieces: version > VERSION_WITHOUT_PIECES })
+            let runs = version > VERSION_WITHOUT_RUNS;
+            let pieces = if runs { reader.bool()? } else { version > VERSION_WITHOUT_PIECES };
+            Ok(Self { lane, checkpoint, segment, sequence, used: Formats { pieces, runs } })
         };
         let metadata = read().map_err(|error: annulus_core::codec::Error| corrupt(error.to_string()))?;
         reader.end().map_err(|error| corrupt(error.to_string()))?;
@@ -85,7 +99,8 @@ impl Metadata {
         let mut table = transaction.open_table(METADATA_TABLE)?;
         table.retain(|key, _| key == METADATA_KEY)?;
         let version = match damaged.is_empty() {
-            _ if self.has_pieces => VERSION,
+            _ if self.used.runs => VERSION,
+            _ if self.used.pieces => VERSION_WITHOUT_RUNS,
             false => VERSION_WITHOUT_PIECES,
             true => UNDAMAGED_VERSION,
         };

@@ -45,7 +45,7 @@ pub(super) enum Reading {
     /// A checkpoint changes only this table.
     Table(Damage),
     /// redb deletes a table of the last commit. It also reads the catalog, which had these pages in that commit.
-    Deleted { catalog: BTreeSet<u64> },
+    Deleted { catalog: Arc<BTreeSet<u64>> },
 }
 
 thread_local! {
@@ -132,6 +132,8 @@ struct Changes {
     step_bytes: u64,
     /// Bytes written since the file was opened.
     total_bytes: u64,
+    /// The same, without the pages that are in the buffer or were replaced there.
+    flushed_bytes: u64,
     holes: Holes,
     /// The error of the first failed sync.
     failed_sync: Option<String>,
@@ -237,6 +239,11 @@ impl StoreFile {
         Trees { file: &*self.file, reads_device: false }
     }
 
+    /// Returns a reader that also avoids the kernel's cache.
+    pub(super) fn device_trees(&self) -> Trees<'_> {
+        Trees { reads_device: true, ..self.trees() }
+    }
+
     /// Describes the damage of a page. Returns an error that says nothing about the page, such as that of a detached disk.
     pub(super) fn diagnose(&self, BadPage { offset, bytes, source }: BadPage) -> io::Result<String> {
         let page = format!("the page at byte {offset} of `{}`", self.path);
@@ -288,9 +295,13 @@ impl StoreFile {
         if let Some(branch) =
             Page::parse(bytes, Layout::default()).filter(|page| is_deleted && !page.is_leaf && self.is_cold())
         {
+            // A merge has just read the runs that it deletes.
+            let is_held =
+                |link: &Link| self.checkpoint_reads().old.as_ref().is_some_and(|old| old.get(link.offset).is_some());
             let small = branch.links().filter(|link| link.len() <= JOINED_BYTES);
-            self.checkpoint_reads()
-                .add_children(self.start_reads(small.map(|link| (link.offset, link.len())).collect()));
+            let missing = small.filter(|link| self.cache.peek(link.offset).is_none() && !is_held(link));
+            let children = self.start_reads(missing.map(|link| (link.offset, link.len())).collect());
+            self.checkpoint_reads().add_children(children);
         }
     }
 
@@ -389,6 +400,7 @@ impl StoreFile {
             }
         }
         changes.step_bytes += data.len() as u64;
+        changes.flushed_bytes += data.len() as u64;
         if changes.step_bytes >= STEP_BYTES && !self.pacing_bypass.is_set() {
             changes.sync(|| self.file.relieve())?;
         }
@@ -398,6 +410,11 @@ impl StoreFile {
     /// Returns the number of bytes that redb has written since the file was opened.
     pub(super) fn written_bytes(&self) -> u64 {
         self.changes().total_bytes
+    }
+
+    /// Returns the part of them that has reached the file.
+    pub(super) fn flushed_bytes(&self) -> u64 {
+        self.changes().flushed_bytes
     }
 
     /// Returns the file's length. Pages that were never written take no space.

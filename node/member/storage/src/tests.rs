@@ -1,4 +1,4 @@
-//! Compares a lane's storage with a model, and checks that damaged volumes are rejected.
+//! Helpers for the tests of a lane's storage, and tests of opening volumes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -6,21 +6,25 @@ use std::sync::Arc;
 
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::map::level::SUPPORTED;
-use annulus_core::state::{Error as StateError, MemoryState, State, TableId, View, Visit};
+use annulus_core::state::{Error as StateError, State, TableId, Visit};
 use bytes::Bytes;
-use proptest::prelude::*;
 
 use super::memory_disk::MemoryDisk;
 use super::*;
 
-const OPTIONS: Options = Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 2 };
+const OPTIONS: Options =
+    Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 2, runs: RunLimits::DEFAULT };
 
 fn as_disk(disk: &Arc<MemoryDisk>) -> Arc<dyn Disk> {
     Arc::clone(disk) as Arc<dyn Disk>
 }
 
 pub(super) fn open(disk: &Arc<MemoryDisk>, mark: Option<Mark>) -> Result<OpenedLane> {
-    let mut lane = open_lane(&as_disk(disk), 0, mark, &OPTIONS)?;
+    open_with(disk, mark, RunLimits::DEFAULT)
+}
+
+pub(super) fn open_with(disk: &Arc<MemoryDisk>, mark: Option<Mark>, runs: RunLimits) -> Result<OpenedLane> {
+    let mut lane = open_lane(&as_disk(disk), 0, mark, &Options { runs, ..OPTIONS })?;
     lane.state.set_format_level(SUPPORTED);
     Ok(lane)
 }
@@ -33,7 +37,7 @@ pub(super) fn key(number: u8) -> Bytes {
     Bytes::from(format!("key-{number}"))
 }
 
-fn collect(range: impl FnOnce(Visit<'_>) -> std::result::Result<(), StateError>) -> Records {
+pub(super) fn collect(range: impl FnOnce(Visit<'_>) -> std::result::Result<(), StateError>) -> Records {
     let mut records = Vec::new();
     range(&mut |key, value| {
         records.push((key.to_vec(), value.to_vec()));
@@ -43,7 +47,7 @@ fn collect(range: impl FnOnce(Visit<'_>) -> std::result::Result<(), StateError>)
     records
 }
 
-type Records = Vec<(Vec<u8>, Vec<u8>)>;
+pub(super) type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
 pub(super) fn all(state: &dyn State, table: TableId) -> Records {
     collect(|visit| state.range(table, b"", None, visit))
@@ -60,173 +64,19 @@ pub(super) fn checkpoint(lane: &mut OpenedLane) -> Mark {
     mark
 }
 
-#[derive(Debug, Clone)]
-enum Step {
-    Put(u8, u8, u8),
-    /// An insert if the key has no record, and otherwise a deletion.
-    Toggle(u8, u8),
-    Delete(u8, u8),
-    Clear(u8),
-    Freeze,
-    Write,
-    Checkpointed,
-    /// Unused pages are released.
-    Release,
-    View(u8),
-    Reopen,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    let (tables, keys) = (0..3u8, 0..24u8);
-    prop_oneof![
-        20 => (tables.clone(), keys.clone(), any::<u8>()).prop_map(|(table, key, value)| Step::Put(table, key, value)),
-        16 => (tables.clone(), 0..3u8).prop_map(|(table, key)| Step::Toggle(table, key)),
-        8 => (tables.clone(), keys).prop_map(|(table, key)| Step::Delete(table, key)),
-        1 => tables.clone().prop_map(Step::Clear),
-        2 => Just(Step::Freeze),
-        2 => Just(Step::Write),
-        2 => Just(Step::Checkpointed),
-        2 => Just(Step::Release),
-        2 => tables.prop_map(Step::View),
-        1 => Just(Step::Reopen),
-    ]
-}
-
-/// A lane and its in-memory model.
-struct Pair {
-    disk: Arc<MemoryDisk>,
-    lane: OpenedLane,
-    model: MemoryState,
-    /// The model as of the last freeze, and as of the last checkpoint that is durable.
-    frozen_model: MemoryState,
-    durable_model: MemoryState,
-    frozen: Option<(Frozen, Segment)>,
-    written: Option<Checkpointed>,
-    views: Vec<(Box<dyn View>, Records)>,
-}
-
-impl Pair {
-    fn new() -> Self {
-        let disk = Arc::new(MemoryDisk::default());
-        let lane = open(&disk, None).unwrap();
-        let model = MemoryState::default();
-        let (frozen_model, durable_model) = (model.clone(), model.clone());
-        Self { disk, lane, model, frozen_model, durable_model, frozen: None, written: None, views: Vec::new() }
-    }
-
-    fn step(&mut self, step: Step) {
-        match step {
-            Step::Put(number, place, value) => {
-                // A quarter of the values have sizes around those of pieces.
-                let value = Bytes::from(vec![value; usize::from(value) * if value % 4 == 0 { 53 } else { 1 }]);
-                self.lane.state.put(table(number), key(place), value.clone());
-                self.model.put(table(number), key(place), value);
-            }
-            Step::Toggle(number, name) => {
-                for state in [&mut self.lane.state as &mut dyn State, &mut self.model] {
-                    match state.get(table(number), &key(name)).unwrap() {
-                        None => state.insert(table(number), key(name), key(name)),
-                        Some(_) => state.delete(table(number), key(name)),
-                    }
-                }
-            }
-            Step::Delete(number, place) => {
-                self.lane.state.delete(table(number), key(place));
-                self.model.delete(table(number), key(place));
-            }
-            Step::Clear(number) => {
-                self.lane.state.clear(table(number));
-                self.model.clear(table(number));
-            }
-            Step::Freeze => {
-                let segment = self.lane.wal.rotate(&[]).unwrap();
-                let was_frozen = self.lane.state.is_frozen();
-                match self.lane.state.freeze() {
-                    None => assert!(was_frozen),
-                    Some(frozen) => {
-                        assert!(!was_frozen);
-                        assert_eq!(self.lane.state.overlay_bytes(), 0);
-                        self.frozen = Some((frozen, segment));
-                        self.frozen_model = self.model.clone();
-                    }
-                }
-            }
-            Step::Write => {
-                if let Some((frozen, segment)) = self.frozen.take() {
-                    let (used, most) = (self.disk.used(), self.lane.state.checkpoint_bytes());
-                    self.written = Some(self.lane.checkpointer.write(frozen, segment).unwrap());
-                    let taken = self.disk.used().saturating_sub(used);
-                    assert!(taken <= most, "a checkpoint took {taken} bytes, and {most} were planned");
-                    self.durable_model = self.frozen_model.clone();
-                }
-            }
-            Step::Checkpointed => {
-                if let Some(written) = self.written.take() {
-                    let segment = written.segment();
-                    self.lane.state.checkpointed(written);
-                    self.lane.wal.drop_before(segment).unwrap();
-                }
-            }
-            Step::Release => {
-                self.lane.checkpointer.release(store_file::Release::ALL).unwrap();
-            }
-            Step::View(number) => {
-                let view =
-                    [State::view, State::disk_view][self.views.len() % 2](&self.lane.state, table(number)).unwrap();
-                self.views.push((view, all(&self.model, table(number))));
-            }
-            Step::Reopen => {
-                self.views.clear();
-                (self.frozen, self.written) = (None, None);
-                self.disk = self.disk.after_power_loss(&mut || false);
-                self.lane = open(&self.disk, None).unwrap();
-                self.model = self.durable_model.clone();
-            }
+/// Writes checkpoints without changes for as long as the checkpointer asks for them.
+pub(super) fn rest(lane: &mut OpenedLane) {
+    for _ in 0..300 {
+        let (segment, frozen) = (lane.wal.rotate(&[]).unwrap(), lane.state.freeze().unwrap());
+        let checkpointed = lane.checkpointer.write(frozen, segment).unwrap();
+        let follow_up = checkpointed.follow_up();
+        lane.state.checkpointed(checkpointed);
+        lane.wal.drop_before(segment).unwrap();
+        if follow_up == annulus_core::flow::FollowUp::NotNeeded {
+            return;
         }
     }
-
-    fn check(&self) {
-        for number in 0..3 {
-            let table = table(number);
-            let expected = all(&self.model, table);
-            assert_eq!(all(&self.lane.state, table), expected);
-            let part = |state: &dyn State| collect(|visit| state.range(table, &key(13), Some(&key(7)), visit));
-            assert_eq!(part(&self.lane.state), part(&self.model));
-            let sizes = |state: &dyn State| {
-                collect(|visit| state.sizes(table, &key(13), &key(7), &mut |key, size| visit(key, &size.to_le_bytes())))
-            };
-            assert_eq!(sizes(&self.lane.state), sizes(&self.model));
-            for place in 0..24 {
-                let (found, wanted) = (self.lane.state.get(table, &key(place)), self.model.get(table, &key(place)));
-                assert_eq!(found, wanted);
-            }
-            let mut first = None;
-            let visit: Visit<'_> = &mut |key, _| {
-                assert_eq!(first.replace(key.to_vec()), None, "Break ends the walk");
-                ControlFlow::Break(())
-            };
-            self.lane.state.range(table, b"", None, visit).unwrap();
-            assert_eq!(first.as_ref(), expected.first().map(|(key, _)| key));
-        }
-        for (view, expected) in &self.views {
-            assert_eq!(&collect(|visit| view.range(b"", visit)), expected, "a view never changes");
-        }
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn a_lane_reads_like_a_map_through_freezes_checkpoints_and_restarts(
-        steps in prop::collection::vec(step(), 1..120)
-    ) {
-        let mut pair = Pair::new();
-        for step in steps {
-            pair.step(step);
-            pair.check();
-        }
-    }
+    panic!("the checkpoints of an idle lane never end");
 }
 
 #[test]

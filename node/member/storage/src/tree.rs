@@ -10,7 +10,7 @@ use std::ops::{ControlFlow, Range};
 use annulus_core::state::Visit;
 
 use super::disk::DiskFile;
-use super::page::{Header, Link, Page};
+use super::page::{Header, Link, Page, records_of};
 
 /// A page that can't be used.
 #[derive(Debug)]
@@ -19,6 +19,14 @@ pub(super) struct BadPage {
     pub(super) bytes: usize,
     /// `None` if the page was read, but does not have the expected content.
     pub(super) source: Option<io::Error>,
+}
+
+/// A tree in the catalog.
+pub(super) struct Definition {
+    pub(super) name: String,
+    /// `None` if it is empty.
+    pub(super) root: Option<Link>,
+    pub(super) records: usize,
 }
 
 /// The trees of one file.
@@ -40,14 +48,15 @@ impl Trees<'_> {
         Ok(root)
     }
 
-    /// Returns the roots of all tables that are not empty.
-    pub(super) fn roots(self, catalog: Option<Link>) -> Result<BTreeMap<Vec<u8>, Link>, BadPage> {
-        let mut roots = BTreeMap::new();
+    /// Returns the entries of a catalog.
+    pub(super) fn definitions(self, catalog: Option<Link>) -> Result<Vec<Definition>, BadPage> {
+        let mut all = Vec::new();
         self.range(catalog, &[], &mut |name, definition| {
-            roots.extend(Link::root_of(definition).map(|root| (name.to_vec(), root)));
+            let name = String::from_utf8_lossy(name).into_owned();
+            all.push(Definition { name, root: Link::root_of(definition), records: records_of(definition) });
             ControlFlow::Continue(())
         })?;
-        Ok(roots)
+        Ok(all)
     }
 
     /// Visits the records with `from <= key` in key order.
@@ -55,9 +64,9 @@ impl Trees<'_> {
         root.map_or(Ok(()), |root| self.visit(root, from, visit).map(drop))
     }
 
-    /// Returns the offsets of the catalog's pages, without those of its tables.
-    pub(super) fn catalog_pages(self, catalog: Option<Link>) -> Result<BTreeSet<u64>, BadPage> {
-        let (mut pages, mut unread) = (BTreeSet::new(), Vec::from_iter(catalog));
+    /// Returns the offsets of a tree's pages. For a catalog, those of its tables are not included.
+    pub(super) fn own_pages(self, root: Option<Link>) -> Result<BTreeSet<u64>, BadPage> {
+        let (mut pages, mut unread) = (BTreeSet::new(), Vec::from_iter(root));
         while let Some(link) = unread.pop() {
             pages.insert(link.offset);
             let bytes = self.read(link)?;
@@ -84,7 +93,8 @@ impl Trees<'_> {
         Ok(ControlFlow::Continue(()))
     }
 
-    fn read(self, link: Link) -> Result<Vec<u8>, BadPage> {
+    /// Returns a verified page.
+    pub(super) fn read(self, link: Link) -> Result<Vec<u8>, BadPage> {
         let (Link { offset, checksum, layout, .. }, bytes) = (link, link.len());
         let mut page = vec![0; bytes];
         let read = if self.reads_device { DiskFile::read_device_at } else { DiskFile::read_at };

@@ -47,6 +47,19 @@ const LOW_SPACE_DIVISOR: u64 = 10;
 const SHORT_SPACE_FACTOR: u64 = 8;
 /// The next checkpoints of all lanes must fit into 1/N of the free space.
 const CHECKPOINTS_DIVISOR: u64 = 8;
+/// The removals from runs may take 1/N of the space that is not planned, and so may the merges.
+const SPARE_DIVISOR: u64 = 6;
+
+/// The space that a checkpoint may take beyond its plan.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Spare {
+    /// Includes a part of the reserve, because deletions need removals to return their space.
+    pub(super) removal_bytes: u64,
+    /// Includes none of the reserve, because an insertion can split pages.
+    pub(super) merge_bytes: u64,
+    pub(super) free_percent: usize,
+    pub(super) is_short: bool,
+}
 
 /// A disk with a reserve. All lanes of a member share it.
 #[derive(Clone)]
@@ -161,6 +174,22 @@ impl Volume {
     pub(super) fn lane(&self) -> LaneSpace {
         self.0.lanes.fetch_add(1, Ordering::Relaxed);
         LaneSpace { volume: self.clone(), planned: 0 }
+    }
+
+    /// Returns the spare space of one lane.
+    pub(super) fn spare(&self) -> Spare {
+        let Shared { lanes, planned, total, .. } = &*self.0;
+        let of_lane =
+            |bytes: Option<u64>| bytes.unwrap_or(u64::MAX) / (SPARE_DIVISOR * lanes.load(Ordering::Relaxed).max(1));
+        let percent = |bytes: u64| (bytes / (total.load(Ordering::Relaxed) / 100).max(1)) as usize;
+        Spare {
+            removal_bytes: of_lane(
+                self.0.available().map(|bytes| bytes.saturating_sub(planned.load(Ordering::Relaxed))),
+            ),
+            merge_bytes: of_lane(self.0.unplanned()),
+            free_percent: self.0.unplanned().map_or(100, percent),
+            is_short: self.is_short_of_space(),
+        }
     }
 
     /// Replaces a lane's bytes of unused pages that the file system did not take back.

@@ -20,13 +20,14 @@ use annulus_core::replica::{Configuration, Configure, GroupRecord, Step, Tombsto
 use annulus_core::replica::{Life, LogBudget, Recovering, Replica, Settings};
 use annulus_core::state::{State, TableId};
 use annulus_core::time::Instant;
-use annulus_storage::{Directory, Disk, Identity, IdentityFile, OpenedLane, Options, RESERVE, open_lane};
+use annulus_storage::{Directory, Disk, Identity, IdentityFile, OpenedLane, Options, RESERVE, RunLimits, open_lane};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState};
 
 /// Version of WAL records, the newest format in a volume.
 const VERSION: u8 = 2;
-const OPTIONS: Options = Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 0 };
+const OPTIONS: Options =
+    Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 0, runs: RunLimits::DEFAULT };
 const TABLE: TableId = TableId { group: GroupId(7), generation: 2 };
 
 fn fixture(version: u8) -> PathBuf {
@@ -306,4 +307,48 @@ fn values_in_pieces_are_read_back() {
     copy(&kept, scratch.path());
     let disk: Arc<dyn Disk> = Arc::new(Directory::open(scratch.path()).unwrap());
     assert_eq!(table(&open_lane(&disk, 0, None, &OPTIONS).unwrap(), TABLE), records);
+}
+
+/// Version 4 of the lane's metadata: runs with tombstones and filters, and an unfinished merge.
+#[test]
+fn sorted_runs_are_read_back() {
+    let (scratch, kept) = (tempfile::tempdir().unwrap(), fixture(VERSION).with_file_name("runs"));
+    let key = |number: u8| format!("users/{number:02}:name").into_bytes();
+    let later = |round: u8| (0..6).map(move |at| (key((round * 5 + at * 7) % 40), (at > 0).then_some(vec![round; 9])));
+    let first = Vec::from_iter((0..30).map(|number| (key(number), Some(vec![0]))));
+    let rounds = Vec::from_iter([first].into_iter().chain((1..4).map(|round| later(round).collect())));
+    let open = |root: &Path| {
+        let disk: Arc<dyn Disk> = Arc::new(Directory::open(root).unwrap());
+        open_lane(&disk, 0, None, &Options { runs: RunLimits::TINY, ..OPTIONS }).unwrap()
+    };
+    if std::env::var_os("ANNULUS_WRITE_FIXTURES").is_some() {
+        let root = tempfile::tempdir().unwrap();
+        let mut lane = open(root.path());
+        lane.state.set_format_level(16);
+        for changes in rounds.clone() {
+            for (key, value) in changes {
+                match value {
+                    Some(value) => lane.state.put(TABLE, key.into(), value.into()),
+                    None => lane.state.delete(TABLE, key.into()),
+                }
+            }
+            let (segment, frozen) = (lane.wal.rotate(&[]).unwrap(), lane.state.freeze().unwrap());
+            lane.state.checkpointed(lane.checkpointer.write(frozen, segment).unwrap());
+            lane.wal.drop_before(segment).unwrap();
+        }
+        copy(&root.path().join("lane-0"), &kept.join("lane-0"));
+    }
+    copy(&kept, scratch.path());
+    let (lane, expected) = (open(scratch.path()), BTreeMap::from_iter(rounds.concat()));
+    assert_eq!(lane.state.statistics().runs, 4);
+    for (key, value) in &expected {
+        let (prefix, mut listed) = (&key[..8], None);
+        let visit = &mut |_: &[u8], value: &[u8]| {
+            listed = Some(value.to_vec());
+            ControlFlow::Continue(())
+        };
+        lane.state.range(TABLE, &[prefix, b":"].concat(), Some(&[prefix, b";"].concat()), visit).unwrap();
+        assert_eq!((&lane.state.get(TABLE, key).unwrap().map(Vec::from), &listed), (value, value));
+    }
+    assert!(table(&lane, TABLE).into_iter().eq(expected.into_iter().filter_map(|(key, value)| Some((key, value?)))));
 }

@@ -73,7 +73,7 @@ fn safety_and_liveness_hold_for_every_seed() {
 #[test]
 fn damage_is_found_and_repaired() {
     let counters = assert_passes(seed_count().div_ceil(5).max(SEEDS), Profile::Damage);
-    for fault in DAMAGE {
+    for fault in DAMAGE.into_iter().chain([Fault::RunsMerged]) {
         assert!(counters.of(fault) > 0, "{fault:?} never happened");
     }
 }

@@ -422,6 +422,16 @@ fn a_repeat_in_a_keyspace_watch_is_caught() {
 }
 
 #[test]
+fn a_merge_that_loses_a_delete_is_caught() {
+    is_caught(Bug::MergeLosesDelete, Profile::General);
+}
+
+#[test]
+fn a_get_that_skips_a_run_is_caught() {
+    is_caught(Bug::RunSkipped, Profile::General);
+}
+
+#[test]
 fn every_known_bug_has_a_test() {
     let source = include_str!("planted_bugs.rs");
     for (name, bug) in bugs::ALL {

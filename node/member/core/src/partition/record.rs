@@ -101,6 +101,18 @@ pub(super) fn value_key(key: &[u8]) -> Bytes {
     kind_key(VALUE, key)
 }
 
+/// Returns the first key after all keys with a prefix, if there is one.
+pub(super) fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
+}
+
+/// Returns the first record key after those of the values with a prefix.
+pub(super) fn end_of_values(prefix: &[u8]) -> Bytes {
+    let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else { return Bytes::from_static(&[VALUE + 1]) };
+    [&[VALUE], &prefix[..last], &[prefix[last] + 1]].concat().into()
+}
+
 pub(super) fn idempotency_key(key: &[u8], name: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(5 + key.len() + name.len());
     bytes.put_u8(IDEMPOTENCY);

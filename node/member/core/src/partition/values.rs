@@ -6,7 +6,7 @@ use annulus_types::key::Key;
 use bytes::Bytes;
 
 use crate::partition::command::{Item, Page, Scan};
-use crate::partition::record::{VALUE, Value, value_key};
+use crate::partition::record::{VALUE, Value, end_of_values, value_key};
 use crate::partition::table::{Error, Table};
 use crate::partition::{moment, txn};
 use crate::state::Visit;
@@ -52,7 +52,7 @@ pub(super) fn scan(
     clock_ms: u64,
     read_bytes: &mut usize,
 ) -> Result<Page, Error> {
-    let end = end.map_or(Bytes::from_static(&[VALUE + 1]), value_key);
+    let end = end.map_or_else(|| end_of_values(&scan.prefix), value_key);
     page_of(table, scan, clock_ms, |from, visit| {
         let visit = &mut |record_key: &[u8], record: &[u8]| {
             *read_bytes += record.len();

@@ -23,7 +23,7 @@ pub(super) struct NodeCollector {
 
 type LaneMetric = (&'static str, &'static str, fn(&LaneGauges) -> u64);
 
-const GAUGES: [LaneMetric; 14] = [
+const GAUGES: [LaneMetric; 16] = [
     ("lane_replicas", "Groups that this lane holds a replica of", |lane| lane.replicas.load(Ordering::Relaxed) as u64),
     ("lane_moves_in", "Replicas in this lane that are still catching up", |lane| {
         lane.moves_in.load(Ordering::Relaxed) as u64
@@ -64,9 +64,16 @@ const GAUGES: [LaneMetric; 14] = [
         "Size of the log entries that the lane keeps on the disk for lagging followers",
         |lane| lane.stored_log_bytes.load(Ordering::Relaxed),
     ),
+    ("lane_runs", "Sorted runs in the lane's database file", |lane| lane.runs.load(Ordering::Relaxed)),
+    ("lane_run_records", "Changes in sorted runs. The records that they replace still take disk space", |lane| {
+        lane.run_records.load(Ordering::Relaxed)
+    }),
 ];
 
-const COUNTERS: [LaneMetric; 6] = [
+const COUNTERS: [LaneMetric; 7] = [
+    ("lane_checkpoint_bytes", "Size of the pages that checkpoints have written to the database file", |lane| {
+        lane.checkpoint_bytes.load(Ordering::Relaxed)
+    }),
     ("lane_blocking_reads", "Reads of the disk for which a whole round has waited", |lane| {
         lane.blocking_reads.load(Ordering::Relaxed)
     }),

@@ -88,6 +88,10 @@ pub struct LaneGauges {
     pub syncs: AtomicU64,
     /// Checkpoints that have become durable.
     pub checkpoints: AtomicU64,
+    /// Bytes that they have written to the database file.
+    pub checkpoint_bytes: AtomicU64,
+    pub runs: AtomicU64,
+    pub run_records: AtomicU64,
     /// Reads of the disk for which a round has waited.
     pub blocking_reads: AtomicU64,
     /// Requests that were rejected or dropped before they ran.

@@ -125,5 +125,9 @@ impl SharedLane {
         gauges.snapshots_overtaken.store(lane.snapshots_overtaken(), Ordering::Relaxed);
         gauges.blocking_reads.store(lane.state().read_pool().blocking_reads(), Ordering::Relaxed);
         gauges.overlay_bytes.store(lane.state().overlay_bytes(), Ordering::Relaxed);
+        let statistics = lane.state().statistics();
+        gauges.checkpoint_bytes.store(statistics.written_bytes, Ordering::Relaxed);
+        gauges.runs.store(statistics.runs, Ordering::Relaxed);
+        gauges.run_records.store(statistics.run_records, Ordering::Relaxed);
     }
 }

@@ -3,16 +3,14 @@
 //! New keys that have no stored key between them are inserted with a cursor, which fills each page. Single inserts would split
 //! pages in the middle, and leave them half empty. Snapshots, restores and keys with counters all arrive in this way.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use bytes::Bytes;
 use redb::{CursorError, Error, ReadableTable, Table};
 
+use super::change::Change;
 use super::old_pages::OldPages;
 use crate::checkpoint_progress::Progress;
-use crate::overlay::OverlayTable;
-use crate::overlay_key::OverlayKey;
 use crate::page::{PAGE_BYTES, u64_at};
 use crate::pieces::{Head, NEXT_ID_KEY, Pieces, cut, is_large};
 use crate::seal::{seal, unseal};
@@ -21,7 +19,7 @@ use crate::store_file::Damage;
 /// Maximum number of new keys between two searches for a gap to fill. Random keys fill none, and each search reads pages.
 const MAX_SEARCH_PAUSE: usize = 64;
 
-type Changes<'a> = btree_map::Iter<'a, OverlayKey, Option<Bytes>>;
+type Changes<'a> = std::slice::Iter<'a, Change<'a>>;
 
 /// Writes to one table of a transaction.
 pub(super) struct TableWriter<'a, 'txn> {
@@ -47,7 +45,7 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     /// Writes all changes, or stops at damage. Returns whether it has written pieces. Without `of_pieces`, values stay whole.
     pub(super) fn write(
         mut self,
-        changes: &'a OverlayTable,
+        changes: &'a [Change<'a>],
         of_pieces: Option<OldPages>,
         of_records: OldPages,
     ) -> Result<bool, Error> {
@@ -64,8 +62,8 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     }
 
     /// A value that replaces a large one keeps its id. Two half pieces share a page, which a new id would leave half empty.
-    fn write_pieces(&mut self, changes: &'a OverlayTable, mut old_pages: OldPages) -> Result<(), Error> {
-        let puts = changes.records.iter().filter_map(|(key, value)| Some((&key.bytes()[..], &value.as_ref()?[..])));
+    fn write_pieces(&mut self, changes: &'a [Change<'a>], mut old_pages: OldPages) -> Result<(), Error> {
+        let puts = changes.iter().filter_map(|change| Some((change.key, change.value?)));
         let mut next_id = None;
         for (key, value) in puts.filter(|(key, value)| is_large(key, value)) {
             old_pages.before(key);
@@ -109,10 +107,10 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
         }
     }
 
-    fn write_records(&mut self, changes: &'a OverlayTable, mut old_pages: OldPages) -> Result<(), Error> {
-        let (mut changes, mut new_keys, mut pause) = (changes.records.iter(), 0, 1);
-        while let Some((key, value)) = changes.next().filter(|_| !is_damaged(self.damage)) {
-            let (key, later) = (&key.bytes()[..], changes.len());
+    fn write_records(&mut self, changes: &'a [Change<'a>], mut old_pages: OldPages) -> Result<(), Error> {
+        let (mut changes, mut new_keys, mut pause) = (changes.iter(), 0, 1);
+        while let Some(&Change { key, value }) = changes.next().filter(|_| !is_damaged(self.damage)) {
+            let later = changes.len();
             old_pages.before(key);
             let old = match value {
                 Some(value) => self.table.insert(key, stored_form(&self.ids, key, value).as_slice())?,
@@ -134,17 +132,16 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     fn fill_gap(&mut self, after: &[u8], changes: &mut Changes<'a>) -> Result<bool, Error> {
         let mut cursor = self.table.lower_bound_mut(Bound::Excluded(after))?;
         let end = cursor.peek_next()?.map(|(key, _)| key.value().to_vec());
-        let in_gap = changes.clone().take_while(|(key, _)| end.as_ref().is_none_or(|end| key.bytes() < end));
+        let in_gap = changes.clone().take_while(|change| end.as_deref().is_none_or(|end| change.key < end));
         let mut bytes = 0;
-        let fills_page = in_gap.clone().any(|(key, value)| {
-            bytes += value.as_ref().map_or(0, |value| key.bytes().len() + value.len()) as u64;
+        let fills_page = in_gap.clone().any(|change| {
+            bytes += change.value.map_or(0, |_| change.bytes()) as u64;
             bytes >= PAGE_BYTES
         });
-        for (key, value) in in_gap.take_while(|_| fills_page && !is_damaged(self.damage)) {
+        for &Change { key, value } in in_gap.take_while(|_| fills_page && !is_damaged(self.damage)) {
             changes.next();
             // No stored key is in this range, so a deletion has nothing to do.
             let Some(value) = value else { continue };
-            let key = &key.bytes()[..];
             match cursor.insert_before(key, stored_form(&self.ids, key, value).as_slice()) {
                 Err(CursorError::UnorderedKey) if is_damaged(self.damage) => {}
                 inserted => inserted?,
@@ -160,6 +157,6 @@ fn stored_form(ids: &BTreeMap<&[u8], u64>, key: &[u8], value: &[u8]) -> Vec<u8> 
 }
 
 /// Whether a bad page was found in the table.
-pub(super) fn is_damaged(damage: Option<&Damage>) -> bool {
+fn is_damaged(damage: Option<&Damage>) -> bool {
     damage.is_some_and(|damage| damage.get().is_some())
 }

@@ -9,9 +9,11 @@ use raft::eraftpb::Entry;
 
 use super::*;
 use crate::memory_disk::MemoryDisk;
+use crate::options::RunLimits;
 use crate::{Error, OpenedLane, Options, open_lane};
 
-const OPTIONS: Options = Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 1 };
+const OPTIONS: Options =
+    Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 1, runs: RunLimits::DEFAULT };
 const FIRST: &str = "lane-0/wal-0000000000000001";
 
 fn open(disk: &Arc<MemoryDisk>) -> Result<OpenedLane> {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::partition::record::{PLAIN_HEAD_BYTES, VALUE, value_key};
+use crate::partition::record::{PLAIN_HEAD_BYTES, after_prefix, end_of_values, value_key};
 use crate::partition::table::{Error, Table};
 use crate::partition::usage::request::{Amount, Child, MAX_PAGE_KEYS, Page, Query};
 
@@ -57,7 +57,7 @@ pub(super) fn sizes(
     from: &[u8],
     visit: &mut dyn FnMut(&[u8], Amount) -> ControlFlow<()>,
 ) -> Result<(), Error> {
-    let end = after_prefix(prefix).map_or(Bytes::from_static(&[VALUE + 1]), |end| value_key(&end));
+    let end = end_of_values(prefix);
     Ok(table.sizes(&value_key(from.max(prefix)), &end, &mut |record_key, bytes| {
         let key = &record_key[1..];
         // An expiry time is the only part of the head that is counted.
@@ -69,10 +69,4 @@ fn child_of<'a>(query: &Query, key: &'a [u8]) -> Option<&'a [u8]> {
     let level = query.level as usize;
     let length = key.get(level..)?.iter().position(|byte| *byte == query.delimiter)?;
     Some(&key[..=level + length])
-}
-
-/// Returns the first key after all keys with a prefix, if there is one.
-fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
 }
