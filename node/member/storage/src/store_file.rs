@@ -319,11 +319,11 @@ impl StoreFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let is_buffered = self.buffer().read(offset, out);
-        if !is_buffered && offset > 0 && self.read_from_memory(offset, out) {
+        // A page in the buffer has never left this process.
+        if self.buffer().read(offset, out) || offset > 0 && self.read_from_memory(offset, out) {
             return Ok(());
         }
-        let source = match if is_buffered { Ok(()) } else { self.file.read_at(offset, out) } {
+        let source = match self.file.read_at(offset, out) {
             // redb compares the magic number first, and then reads the whole header.
             Ok(()) if offset == 0 && out == MAGIC => return Ok(()),
             Ok(())
@@ -363,11 +363,12 @@ impl StoreFile {
         let (mut changes, bytes) = (self.changes(), offset..offset + data.len() as u64);
         changes.written.push(offset);
         self.checkpoint_reads().written(offset, data.len(), &self.progress);
-        if !self.checksums.written(offset, data) {
+        if self.buffer().has_same(offset, data) || !self.checksums.written(offset, data) {
             return Ok(());
         }
+        let shared: Arc<[u8]> = data.into();
         // The overlay has served these records, so the busiest keys are among them.
-        match CachedPage::new(data.into()) {
+        match CachedPage::new(Arc::clone(&shared)) {
             Some(page) => self.cache.insert(offset, page),
             None => self.cache.remove(offset),
         }
@@ -377,7 +378,7 @@ impl StoreFile {
             self.buffer().remove(bytes);
             return self.write_to_file(&mut changes, offset, data);
         }
-        self.buffer().insert(offset, data);
+        self.buffer().insert(offset, shared);
         self.shrink_buffer(&mut changes, self.max_buffer_bytes)
     }
 

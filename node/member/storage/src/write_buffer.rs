@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Pages that redb has written, but the file does not have yet. No two of them overlap.
 #[derive(Debug, Default)]
 pub(super) struct WriteBuffer {
-    pages: BTreeMap<u64, Box<[u8]>>,
+    pages: BTreeMap<u64, Arc<[u8]>>,
     bytes: usize,
     /// The end of the last write.
     position: u64,
@@ -20,10 +21,10 @@ impl WriteBuffer {
         self.bytes
     }
 
-    pub(super) fn insert(&mut self, offset: u64, page: &[u8]) {
+    pub(super) fn insert(&mut self, offset: u64, page: Arc<[u8]>) {
         self.remove(offset..offset + page.len() as u64);
         self.bytes += page.len();
-        self.pages.insert(offset, page.into());
+        self.pages.insert(offset, page);
     }
 
     /// Removes each page that overlaps these bytes. redb writes over a part of a page only after it has freed that page.
@@ -38,6 +39,11 @@ impl WriteBuffer {
 
     pub(super) fn contains(&self, offset: u64) -> bool {
         self.pages.contains_key(&offset)
+    }
+
+    /// Whether the buffer has exactly this page.
+    pub(super) fn has_same(&self, offset: u64, page: &[u8]) -> bool {
+        self.pages.get(&offset).is_some_and(|buffered| **buffered == *page)
     }
 
     /// Fills `out` with the page at `offset`. Returns whether the buffer has it.
@@ -69,7 +75,7 @@ mod tests {
     fn neighbours_are_joined_and_a_later_write_replaces_the_pages_that_it_overlaps() {
         let mut buffer = WriteBuffer::default();
         for (offset, page) in [(8, &[1, 1][..]), (2, &[2, 2]), (12, &[3, 3, 3, 3]), (0, &[4, 4]), (14, &[5, 5])] {
-            buffer.insert(offset, page);
+            buffer.insert(offset, page.into());
         }
         let mut page = [0; 2];
         assert!(!buffer.read(12, &mut page) && buffer.read(14, &mut page) && page == [5, 5]);
