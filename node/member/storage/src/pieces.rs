@@ -44,6 +44,13 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
     key >= NEXT_ID_KEY
 }
 
+pub(super) type PieceKey = [u8; KEY_BYTES];
+
+/// Whether a piece fills half a page.
+pub(super) fn is_half(key: &PieceKey) -> bool {
+    key[1] == 0
+}
+
 /// The pieces of one value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Pieces {
@@ -54,7 +61,7 @@ pub(super) struct Pieces {
 
 impl Pieces {
     /// Returns their keys, in the order of the value.
-    pub(super) fn keys(self) -> impl Iterator<Item = [u8; KEY_BYTES]> {
+    pub(super) fn keys(self) -> impl Iterator<Item = PieceKey> {
         let places = (0..self.pages).map(|number| (1, number)).chain(self.has_half.then_some((0, 0)));
         places.map(move |(kind, number): (u8, u16)| {
             let mut key = [0xff; KEY_BYTES];

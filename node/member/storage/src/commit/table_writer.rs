@@ -12,18 +12,23 @@ use super::change::Change;
 use super::old_pages::OldPages;
 use crate::checkpoint_progress::Progress;
 use crate::page::{PAGE_BYTES, u64_at};
-use crate::pieces::{Head, NEXT_ID_KEY, Pieces, cut, is_large};
+use crate::pieces::{Head, NEXT_ID_KEY, PieceKey, Pieces, cut, is_half, is_large};
 use crate::seal::{seal, unseal};
 use crate::store_file::Damage;
 
 /// Maximum number of new keys between two searches for a gap to fill. Random keys fill none, and each search reads pages.
 const MAX_SEARCH_PAUSE: usize = 64;
+/// Fewer new pieces are inserted one by one. A cursor also rewrites the page of their neighbour, which can have 64 KiB.
+const MIN_ADJACENT_PIECES: usize = 32;
+/// Number of pieces between two reports of the progress.
+const STEP_PIECES: usize = 256;
 
+pub(super) type Tree<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 type Changes<'a> = std::slice::Iter<'a, Change<'a>>;
 
 /// Writes to one table of a transaction.
 pub(super) struct TableWriter<'a, 'txn> {
-    table: Table<'txn, &'static [u8], &'static [u8]>,
+    table: Tree<'txn>,
     /// Once it is set, reads return meaningless records, and the caller aborts the transaction.
     damage: Option<&'a Damage>,
     progress: &'a Progress,
@@ -34,11 +39,7 @@ pub(super) struct TableWriter<'a, 'txn> {
 }
 
 impl<'a, 'txn> TableWriter<'a, 'txn> {
-    pub(super) fn new(
-        table: Table<'txn, &'static [u8], &'static [u8]>,
-        damage: Option<&'a Damage>,
-        progress: &'a Progress,
-    ) -> Self {
+    pub(super) fn new(table: Tree<'txn>, damage: Option<&'a Damage>, progress: &'a Progress) -> Self {
         Self { table, damage, progress, ids: BTreeMap::new(), unused: Vec::new() }
     }
 
@@ -64,8 +65,9 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
     /// A value that replaces a large one keeps its id. Two half pieces share a page, which a new id would leave half empty.
     fn write_pieces(&mut self, changes: &'a [Change<'a>], mut old_pages: OldPages) -> Result<(), Error> {
         let puts = changes.iter().filter_map(|change| Some((change.key, change.value?)));
-        let mut next_id = None;
-        for (key, value) in puts.filter(|(key, value)| is_large(key, value)) {
+        let (mut next_id, mut new_pieces) = (None, Vec::new());
+        let damage = self.damage;
+        for (key, value) in puts.filter(|(key, value)| is_large(key, value)).take_while(|_| !is_damaged(damage)) {
             old_pages.before(key);
             let old = self.table.get(key)?.and_then(|stored| Some(Head::decode(key, stored.value())?.pieces));
             let id = match (old, next_id) {
@@ -75,7 +77,12 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
             };
             next_id = if old.is_none() { Some(id + 1) } else { next_id };
             let (pieces, contents, _) = cut(id, value);
-            let surplus = old.into_iter().flat_map(Pieces::keys).filter(|old| pieces.keys().all(|new| new != *old));
+            self.ids.insert(key, id);
+            let Some(old) = old else {
+                new_pieces.extend(pieces.keys().zip(contents));
+                continue;
+            };
+            let surplus = old.keys().filter(|old| pieces.keys().all(|new| new != *old));
             let puts = pieces.keys().zip(contents.into_iter().map(Some));
             for (piece, content) in puts.chain(surplus.map(|piece| (piece, None))) {
                 match content {
@@ -84,11 +91,28 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
                     None => drop(self.table.remove(&piece[..])?),
                 }
             }
-            self.ids.insert(key, id);
             self.progress.changed(value.len() / PAGE_BYTES as usize);
         }
+        self.add_pieces(new_pieces)?;
         if let Some(id) = next_id.filter(|_| !is_damaged(self.damage)) {
             self.table.insert(NEXT_ID_KEY, seal(NEXT_ID_KEY, &id.to_le_bytes()).as_slice())?;
+        }
+        Ok(())
+    }
+
+    /// Their ids are the highest, so those of each size follow all stored ones.
+    fn add_pieces(&mut self, mut pieces: Vec<(PieceKey, &[u8])>) -> Result<(), Error> {
+        pieces.sort_by_key(|(key, _)| is_half(key));
+        let of_each_size = pieces.chunk_by(|(one, _), (other, _)| is_half(one) == is_half(other));
+        for pieces in of_each_size.flat_map(|pieces| pieces.chunks(STEP_PIECES)) {
+            if pieces.len() >= MIN_ADJACENT_PIECES {
+                insert_adjacent(&mut self.table, self.damage, pieces)?;
+            } else {
+                for (key, content) in pieces.iter().take_while(|_| !is_damaged(self.damage)) {
+                    self.table.insert(&key[..], content)?;
+                }
+            }
+            self.progress.changed(pieces.iter().map(|(_, content)| content.len()).sum::<usize>() / PAGE_BYTES as usize);
         }
         Ok(())
     }
@@ -150,6 +174,23 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
         cursor.close()?;
         Ok(fills_page)
     }
+}
+
+/// Inserts sorted records that have no stored key between them.
+pub(super) fn insert_adjacent(
+    tree: &mut Tree,
+    damage: Option<&Damage>,
+    records: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
+) -> Result<(), Error> {
+    let Some((first, _)) = records.first().filter(|_| !is_damaged(damage)) else { return Ok(()) };
+    let mut cursor = tree.lower_bound_mut(Bound::Included(first.as_ref()))?;
+    for (key, stored) in records.iter().take_while(|_| !is_damaged(damage)) {
+        match cursor.insert_before(key.as_ref(), stored.as_ref()) {
+            Err(CursorError::UnorderedKey) if is_damaged(damage) => {}
+            inserted => inserted?,
+        }
+    }
+    Ok(cursor.close()?)
 }
 
 fn stored_form(ids: &BTreeMap<&[u8], u64>, key: &[u8], value: &[u8]) -> Vec<u8> {

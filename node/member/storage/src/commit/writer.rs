@@ -3,24 +3,21 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use annulus_core::state::{Error as StateError, TableId};
-use redb::{CursorError, Error, Table, TableDefinition, WriteTransaction};
+use redb::{Error, TableDefinition, WriteTransaction};
 
 use super::change::Change;
 use super::old_pages::OldPages;
 use super::placement::Placement;
-use super::table_writer::TableWriter;
+use super::table_writer::{TableWriter, Tree, insert_adjacent};
 use crate::options::RunLimits;
 use crate::runs::{Run, Span, encode_parts};
 use crate::seal::seal;
 use crate::store_file::{Reading, StoreFile};
 use crate::stored_table::StoredTable;
 use crate::table_names::{run_name, table_name};
-
-type Tree<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 
 /// Writes to one transaction.
 pub(super) struct Writer<'a> {
@@ -104,8 +101,8 @@ impl<'a> Writer<'a> {
         }
         let parts = encode_parts(&Vec::from_iter(records.iter().map(|(key, _)| *key)));
         self.change(&run_name(stored.table, run), Some(stored), |mut tree| {
-            fill_gap(&mut tree, stored, records)?;
-            fill_gap(&mut tree, stored, &parts)
+            insert_adjacent(&mut tree, Some(&stored.tree.damage), records)?;
+            insert_adjacent(&mut tree, Some(&stored.tree.damage), &parts)
         })
     }
 
@@ -154,23 +151,6 @@ impl<'a> Writer<'a> {
             None => change(tree),
         }
     }
-}
-
-/// Inserts sorted records that have no stored key between them.
-fn fill_gap(
-    tree: &mut Tree,
-    owner: &StoredTable,
-    records: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
-) -> Result<(), Error> {
-    let Some((first, _)) = records.first().filter(|_| owner.damage().is_none()) else { return Ok(()) };
-    let mut cursor = tree.lower_bound_mut(Bound::Included(first.as_ref()))?;
-    for (key, stored) in records.iter().take_while(|_| owner.damage().is_none()) {
-        match cursor.insert_before(key.as_ref(), stored.as_ref()) {
-            Err(CursorError::UnorderedKey) if owner.damage().is_some() => {}
-            inserted => inserted?,
-        }
-    }
-    Ok(cursor.close()?)
 }
 
 /// Returns `None` if a read has failed because of damage. The transaction then starts again without that table.
