@@ -12,6 +12,7 @@ use super::checkpoint_reads::{PageList, joined_reads};
 use super::page::Link;
 use super::page_cache::CachedPage;
 use super::read_pool::{Batch, Job, ReadPool};
+use super::recent_records::RecentRecords;
 
 /// An attempt collects no further pages from this size.
 const MAX_MISSING_BYTES: u64 = 1 << 20;
@@ -32,11 +33,13 @@ pub(super) struct Attempt {
     /// By offset and size.
     missing: RefCell<BTreeMap<(u64, usize), Job>>,
     missing_bytes: Cell<u64>,
+    /// A reader that switches to another checkpoint must clear it.
+    pub(super) recent: RefCell<RecentRecords>,
 }
 
 impl Attempt {
     pub(super) fn new(pool: &Arc<ReadPool>, min_window: usize) -> Self {
-        let (held, missing, missing_bytes) = Default::default();
+        let (held, missing, missing_bytes, recent) = Default::default();
         Self {
             pool: Arc::clone(pool),
             min_window,
@@ -45,6 +48,7 @@ impl Attempt {
             held,
             missing,
             missing_bytes,
+            recent,
         }
     }
 

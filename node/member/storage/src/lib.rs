@@ -51,6 +51,7 @@ mod page;
 mod page_cache;
 mod pieces;
 mod read_pool;
+mod recent_records;
 #[cfg(test)]
 mod run_tests;
 mod runs;

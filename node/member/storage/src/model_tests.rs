@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use annulus_core::fetch::Attempts;
 use annulus_core::state::{MemoryState, State, View, Visit};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -195,6 +196,10 @@ impl Pair {
             for place in 0..24 {
                 let (found, wanted) = (self.lane.state.get(table, &key(place)), self.model.get(table, &key(place)));
                 assert_eq!(found, wanted);
+                // The next check then finds some keys among the recent records.
+                self.lane.state.begin_attempt(None);
+                self.lane.state.read_ahead(table, &key(place / 3));
+                self.lane.state.end_attempt();
             }
             let mut first = None;
             let visit: Visit<'_> = &mut |key, _| {

@@ -101,6 +101,7 @@ impl LaneState {
     pub fn checkpointed(&mut self, checkpointed: Checkpointed) -> Frozen {
         let overlay = self.frozen.take().expect("a checkpoint has a frozen overlay");
         self.stored = checkpointed.tables;
+        self.attempt.recent.take();
         checkpointed.replaced.into_iter().for_each(|offset| self.store.cache.remove(offset));
         Frozen { overlay, allowed: self.allowed }
     }

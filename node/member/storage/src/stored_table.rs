@@ -48,24 +48,34 @@ impl StoredTable {
 
     /// The record under a key.
     pub(super) fn get(&self, attempt: &Attempt, key: &[u8]) -> Read<Option<Bytes>> {
+        if let Some(value) = attempt.recent.borrow().get(self.table, key) {
+            return self.checked(|| Ok(value));
+        }
         let read = |stored: &[u8]| {
             Ok(match self.cached_value(attempt, key, stored)? {
                 Cow::Borrowed(value) => Bytes::copy_from_slice(value),
                 Cow::Owned(value) => value.into(),
             })
         };
-        let find = || {
-            let in_runs = self.runs.get(attempt, key, |stored| (stored != TOMBSTONE).then(|| read(stored)))?;
-            in_runs.map_or_else(|| self.tree.get(attempt, key, read), Ok)
-        };
-        self.checked(find)?.transpose()
+        self.checked(|| self.find(attempt, key, read))?.transpose()
     }
 
     /// Adds the missing pages of a record to the attempt. The read that needs the record reports an error.
     pub(super) fn read_ahead(&self, attempt: &Attempt, key: &[u8]) {
-        if attempt.has_room() && self.damage().is_none() && matches!(self.runs.get(attempt, key, |_| ()), Ok(None)) {
-            self.tree.read_ahead(attempt, key);
+        let keep = |value: Option<&[u8]>| attempt.recent.borrow_mut().insert(self.table, key, value);
+        let read = |stored: &[u8]| match unseal(key, stored) {
+            None => self.tree.read_pieces_ahead(attempt, key, stored),
+            value => keep(value),
+        };
+        if attempt.has_room() && self.damage().is_none() && matches!(self.find(attempt, key, read), Ok(None)) {
+            keep(None);
         }
+    }
+
+    /// Passes the stored form of the current record to `read`.
+    fn find<T>(&self, attempt: &Attempt, key: &[u8], read: impl Fn(&[u8]) -> T) -> Result<Option<T>, Stop> {
+        let in_runs = self.runs.get(attempt, key, |stored| (stored != TOMBSTONE).then(|| read(stored)))?;
+        in_runs.map_or_else(|| self.tree.get(attempt, key, read), Ok)
     }
 
     /// Visits the records with `from <= key < to` in key order.
