@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use annulus_core::flow::{Admission, FlowControl, Incoming, payload};
 use annulus_core::id::{GroupId, RequestId};
-use annulus_core::lane::{GroupWrite, Input, Inspection, Lane, Output, Refusal, Reply, Request, Writes};
+use annulus_core::lane::{DiskState, GroupWrite, Input, Inspection, Lane, Output, Refusal, Reply, Request, Writes};
 use annulus_core::map::Map;
 use annulus_core::partition;
 use annulus_core::recovery::JUMP;

@@ -268,7 +268,7 @@ fn a_failed_read_of_several_pages_is_no_damage_and_is_not_repeated() {
 
 #[test]
 fn after_a_failed_read_a_checkpoint_leaves_the_pages_of_that_step_to_redb() {
-    let mut cold = Cold::new(1000, 256);
+    let cold = Cold::new(1000, 256);
     cold.get(&key(0));
     let (keys, Checkpointer { store, tables, .. }) = (Vec::from_iter((100..150).map(key)), &cold.lane.checkpointer);
     cold.disk.settings().failing_reads = 1;

@@ -23,7 +23,7 @@ use crate::runs::Span;
 
 /// A table with this number of runs gets scattered changes directly.
 pub(super) const MAX_RUNS: usize = 24;
-/// For each such number of runs of a table, merges accept inputs whose sizes differ more.
+/// From this number of runs of a table, merges accept inputs whose sizes differ more.
 const MANY_RUNS: usize = 8;
 /// Merges move half as many times the new records as their table has runs, but at most this multiple.
 const MAX_MERGED_FACTOR: usize = 6;
@@ -94,12 +94,12 @@ impl Shape {
         self.run_records() * 1000 / self.records.max(1)
     }
 
-    /// Returns the merges among the runs from the number `first`. The newest inputs are first, because they are the smallest.
+    /// Returns the merges among the runs from the number `first`.
     fn merges(&self, mut first: usize, limits: &RunLimits) -> Vec<Merge> {
         let (count, mut merges) = (self.runs.len(), Vec::new());
         let mut add = |inputs: Range<usize>, output| {
             let records = self.records_in(inputs.clone());
-            merges.insert(0, Merge { table: self.table, inputs, output: Some(output), records });
+            merges.push(Merge { table: self.table, inputs, output: Some(output), records });
         };
         for (at, (span, _)) in self.runs.iter().enumerate().skip(first) {
             if let Some(start) = self.runs.iter().position(|(input, _)| span.is_output_of(*input)) {
@@ -107,7 +107,7 @@ impl Shape {
                 first = at + 1;
             }
         }
-        let growth = limits.merge_percent / (1 + (count - first) / MANY_RUNS);
+        let growth = if count - first < MANY_RUNS { limits.merge_percent } else { limits.merge_percent / 2 };
         let is_due = |start: &usize| self.records_in(*start..count) * 100 >= self.runs[*start].1 * growth;
         if let Some(start) = (first..count - 1).find(is_due) {
             add(start..count, Span { first: self.runs[start].0.first, last: self.runs[count - 1].0.last });
@@ -122,16 +122,17 @@ impl Schedule {
         let unfinished = shapes.iter().filter(|shape| self.inserted_runs(shape) > 0);
         self.inserting = unfinished.map(|shape| (shape.table, self.inserting[&shape.table])).collect();
         let mut planned = self.insertions(shapes, load, limits);
-        let mut shapes = Vec::from_iter(shapes);
-        shapes.sort_by_key(|shape| Reverse(shape.runs.len()));
-        let mut moved = 0;
+        let (mut due, mut moved) = (Vec::new(), 0);
         for shape in shapes {
             let allowed = load.new_records * shape.runs.len().min(2 * MAX_MERGED_FACTOR) / 2;
-            for merge in shape.merges(self.inserted_runs(shape), limits) {
-                let records = merge.records.min(allowed.saturating_sub(moved));
-                moved += records;
-                planned.extend((records > 0).then_some(Merge { records, ..merge }));
-            }
+            due.extend(shape.merges(self.inserted_runs(shape), limits).into_iter().map(|merge| (merge, allowed)));
+        }
+        // This order removes the most runs.
+        due.sort_by_key(|(merge, _)| merge.records / merge.inputs.len());
+        for (merge, allowed) in due {
+            let records = merge.records.min(allowed.saturating_sub(moved));
+            moved += records;
+            planned.extend((records > 0).then_some(Merge { records, ..merge }));
         }
         planned
     }
