@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how the costs of a store grow with its data, and tries a repair, a new member and restarts under load.
 
-Needs Linux, the ports 21001 to 21204, and 3.5 times --gib of space in the temporary folder.
+Needs Linux, the ports 21001 to 21253, and 3.5 times --gib of space in the temporary folder.
 """
 
 import argparse
@@ -13,17 +13,17 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 
 import beyond_memory
-from store import GIB, MIB, Member, Request, Store, new_store, partition_of, until
+from many_keys import FULL_KEYS, SMALL_KEYS, Subject, compare
+from store import GIB, MIB, Member, Store, new_store, transactions, until
 
 LARGE = 32 << 10
 # Size of `data/` and a number of the benchmark.
 KEY_BYTES = 17
-KEYS_PER_TRANSACTION = 128
 
 
 class Measurements:
@@ -39,7 +39,7 @@ class Measurements:
             with new_store(program, self.program) as store:
                 load_and_restart(store, self.total_bytes / 10, build)
                 if program == self.program:
-                    keys, before = int(self.total_bytes / 10) // LARGE, store.members[0].disk_bytes()
+                    keys, before = (int(self.total_bytes / 10) // LARGE, store.members[0].disk_bytes())
                     store.send_all(("DELETE", f"/v1/kv/data/{at:012}", b"") for at in range(keys) if at % 10)
                     store.rest()
                     report(f"disk after deleting 90 % of the keys: {store.members[0].disk_bytes() / before:.2f} x")
@@ -53,18 +53,16 @@ class Measurements:
                 report_disk(store, keys, value_bytes)
 
     def puts(self) -> None:
-        """Puts of 256 bytes in a store whose number of keys grows."""
-        with new_store(self.program, self.program) as store:
-            # Otherwise the first regular check would run during some of the measurements.
-            store.run("check")
-            filled, first = 0, 0.0
-            for keys in (100_000, 1_000_000, int(10_000_000 * self.total_bytes / (8 * GIB))):
-                if keys > filled:
-                    store.send_all(transactions(range(filled, keys)))
-                    store.run("bench", "--keys", str(keys), "--secs", "10")
-                    rate = store.run("bench", "--keys", str(keys), "--secs", "30")["per_second"]
-                    filled, first = keys, first or rate
-                    report(f"puts with {keys} keys: {rate:.0f}/s, {rate / first:.2f} x")
+        """Puts, gets and listings with 100,000, 1,000,000 and 10,000,000 keys."""
+        largest = max(SMALL_KEYS, int(FULL_KEYS * self.total_bytes / (8 * GIB)))
+        sizes = [SMALL_KEYS, largest] + ([1_000_000] if largest > 1_000_000 else [])
+        with ExitStack() as stores:
+            subjects: list[Subject] = []
+            for build, program in self.builds.items():
+                for keys in sizes:
+                    store = stores.enter_context(new_store(program, self.program, number=len(subjects)))
+                    subjects.append(Subject(store, keys, build))
+            compare(subjects)
 
     def cold(self) -> None:
         """Gets and puts of 10,000,000 keys, with 256 MiB for each member and the kernel's cache of its files. Needs root and `cc`."""
@@ -155,7 +153,9 @@ class Measurements:
                     if program == self.program:
                         store.run("check")
                     store.rest()
-                    report(f"listing, {partitions} partitions, {build}: {listing_cpu_seconds(store) * 1000:.2f} ms")
+                    for keys, prefix in (("all", "bench/"), ("10", "bench/00000000500")):
+                        cpu_ms = listing_cpu_seconds(store, prefix) * 1000
+                        report(f"listing of a prefix with {keys} keys, {partitions} partitions, {build}: {cpu_ms:.2f} ms")
 
 
 class Load:
@@ -181,24 +181,8 @@ def report(line: str) -> None:
 
 
 def describe(output: Any) -> str:
-    p99, retried = output["operations"]["put"]["latency_us"]["p99"], sum(output["retried"].values())
+    p99, retried = (output["operations"]["put"]["latency_us"]["p99"], sum(output["retried"].values()))
     return f"{output['per_second']:.0f} puts/s, p99 {p99 / 1000:.1f} ms, {retried} retried"
-
-
-def transactions(numbers: range, name: Callable[[int], str] = "bench/{:012}".format, partitions: int = 128) -> Iterator[Request]:
-    """Puts the keys of the benchmark, many of one partition at a time."""
-
-    def request(keys: list[str]) -> Request:
-        puts = ",".join(f'{{"put":{{"key":"{key}","value":"{"x" * 256}"}}}}' for key in keys)
-        return "POST", "/v1/txn", f'{{"then":[{puts}]}}'.encode()
-
-    waiting: defaultdict[int, list[str]] = defaultdict(list)
-    for key in map(name, numbers):
-        partition = partition_of(key, partitions)
-        waiting[partition].append(key)
-        if len(waiting[partition]) == KEYS_PER_TRANSACTION:
-            yield request(waiting.pop(partition))
-    yield from map(request, waiting.values())
 
 
 def report_disk(store: Store, keys: int, value_bytes: int) -> None:
@@ -259,15 +243,15 @@ def catch_up(store: Store, follower: Member) -> float:
     return time.monotonic() - began
 
 
-def listing_cpu_seconds(store: Store) -> float:
+def listing_cpu_seconds(store: Store, prefix: str) -> float:
     def cpu_of(work: Callable[[], object]) -> tuple[float, float]:
-        before, began = sum(member.cpu_seconds() for member in store.members), time.monotonic()
+        before, began = (sum(member.cpu_seconds() for member in store.members), time.monotonic())
         work()
         return sum(member.cpu_seconds() for member in store.members) - before, time.monotonic() - began
 
-    count = 500
+    count = 2000
     idle, idle_seconds = cpu_of(lambda: time.sleep(5))
-    busy, seconds = cpu_of(lambda: store.send_all([("GET", "/v1/kv?prefix=bench/&limit=10", b"")] * count))
+    busy, seconds = cpu_of(lambda: store.send_all([("GET", f"/v1/kv?prefix={prefix}&limit=10", b"")] * count))
     return (busy - idle * seconds / idle_seconds) / count
 
 

@@ -12,6 +12,7 @@ import threading
 import time
 import urllib.request
 import uuid
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -23,6 +24,7 @@ GIB = 1 << 30
 FIRST_PORT = 21000
 MEMBER_FIELDS = ["id", "name", "zone", "weight", "client_address", "peer_address", "admin_address"]
 CONNECTIONS = 8
+KEYS_PER_TRANSACTION = 128
 # A body, with its method and path.
 Request = tuple[str, str, bytes]
 
@@ -42,10 +44,26 @@ def partition_of(key: str, partitions: int) -> int:
     return int.from_bytes(hashlib.sha256(key.encode()).digest()[:8], "big") * partitions >> 64
 
 
+def transactions(numbers: Iterable[int], name: Callable[[int], str] = "bench/{:012}".format, partitions: int = 128) -> Iterator[Request]:
+    """Puts the keys of the benchmark, many of one partition at a time."""
+
+    def request(keys: list[str]) -> Request:
+        puts = ",".join(f'{{"put":{{"key":"{key}","value":"{"x" * 256}"}}}}' for key in keys)
+        return "POST", "/v1/txn", f'{{"then":[{puts}]}}'.encode()
+
+    waiting: defaultdict[int, list[str]] = defaultdict(list)
+    for key in map(name, numbers):
+        partition = partition_of(key, partitions)
+        waiting[partition].append(key)
+        if len(waiting[partition]) == KEYS_PER_TRANSACTION:
+            yield request(waiting.pop(partition))
+    yield from map(request, waiting.values())
+
+
 class Member:
-    def __init__(self, program: str, folder: Path, number: int, group: Path | None) -> None:
-        self.name, self.data, self.group = f"node-{number}", folder / f"node-{number}", group
-        self.client, self.admin, peer = (f"127.0.0.1:{FIRST_PORT + step + number}" for step in (0, 100, 200))
+    def __init__(self, program: str, folder: Path, number: int, group: Path | None, first_port: int) -> None:
+        self.name, self.data, self.group = (f"node-{number}", folder / f"node-{number}", group)
+        self.client, self.admin, peer = (f"127.0.0.1:{first_port + step + number}" for step in (0, 100, 200))
         self.command = [program, "node", "--name", self.name, "--data", str(self.data)]
         self.command += ["--client-listen", self.client, "--admin-listen", self.admin, "--peer-listen", peer]
         self.start()
@@ -89,15 +107,17 @@ class Member:
 
 
 class Store:
-    def __init__(self, program: str, command_line: str, folder: Path, memory_bytes: int | None) -> None:
-        self.program, self.command_line, self.folder, self.memory_bytes = program, command_line, folder, memory_bytes
+    def __init__(self, program: str, command_line: str, folder: Path, memory_bytes: int | None, number: int = 0) -> None:
+        """Stores that exist at the same time need different numbers, from 0 to 9."""
+        self.first_port = FIRST_PORT + 10 * number
+        self.program, self.command_line, self.folder, self.memory_bytes = (program, command_line, folder, memory_bytes)
         self.members: list[Member] = []
         self.loads: list[subprocess.Popen[bytes]] = []
 
     def start_member(self) -> Member:
         number = len(self.members) + 1
         group = memory_group(f"{self.folder.name}-{number}", self.memory_bytes) if self.memory_bytes else None
-        self.members.append(Member(self.program, self.folder, number, group))
+        self.members.append(Member(self.program, self.folder, number, group, self.first_port))
         self.members[-1].status()
         return self.members[-1]
 
@@ -156,6 +176,7 @@ class Store:
 
     def rest(self) -> None:
         """Waits until the checkpoints have ended, and the space of the files is steady."""
+        until("the runs are merged", lambda: not any(member.metric("lane_runs") for member in self.members), pause=1)
         before = 0
         while abs((now := sum(member.disk_bytes() for member in self.members)) - before) > now / 100:
             before = now
@@ -180,9 +201,9 @@ def memory_group(name: str, limit_bytes: int) -> Path:
 
 
 @contextmanager
-def new_store(program: str, command_line: str, partitions: int = 128, memory_bytes: int | None = None) -> Iterator[Store]:
+def new_store(program: str, command_line: str, partitions: int = 128, memory_bytes: int | None = None, number: int = 0) -> Iterator[Store]:
     """Runs three members of `program`, and then deletes their data. After a failure, it keeps their logs."""
-    store = Store(program, command_line, Path(tempfile.mkdtemp(prefix="annulus-")), memory_bytes)
+    store = Store(program, command_line, Path(tempfile.mkdtemp(prefix="annulus-")), memory_bytes, number)
     try:
         store.bootstrap(partitions)
         yield store
