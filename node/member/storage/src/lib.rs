@@ -22,6 +22,7 @@
 mod attempt;
 mod cached_tree;
 mod checkpoint;
+mod checkpoint_pauses;
 mod checkpoint_progress;
 mod checkpoint_reads;
 mod checkpoint_stages;

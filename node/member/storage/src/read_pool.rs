@@ -215,6 +215,10 @@ impl ReadPool {
         }
     }
 
+    pub(super) fn pause(&self, time: Duration) {
+        self.sleep.get().inspect(|sleep| sleep(time));
+    }
+
     pub(super) fn close(&self) {
         self.queue().is_closed = true;
         self.has_work.notify_all();
@@ -360,10 +364,8 @@ impl Batch {
             let began = Instant::now();
             job(self);
             self.end_job(None);
-            if let Some(sleep) = self.pool.sleep.get()
-                && !self.pool.helps_checkpoint.load(Ordering::Relaxed)
-            {
-                sleep(MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
+            if !self.pool.helps_checkpoint.load(Ordering::Relaxed) {
+                self.pool.pause(MAX_PAUSE.min(began.elapsed() * PAUSE_FACTOR));
             }
         }
         drop(self.has_finished.wait_while(self.content(), |_| !self.is_done()));

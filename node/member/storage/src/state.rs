@@ -73,6 +73,11 @@ impl LaneState {
         self.store.progress.get()
     }
 
+    /// Sets whether the running checkpoint pauses between its steps.
+    pub fn allow_checkpoint_pauses(&self, is_allowed: bool) {
+        self.store.pauses.allow(is_allowed);
+    }
+
     /// Whether an overlay is frozen and not yet checkpointed.
     pub fn is_frozen(&self) -> bool {
         self.frozen.is_some()
@@ -90,6 +95,7 @@ impl LaneState {
         let overlay = Arc::new(std::mem::take(&mut self.active));
         self.frozen = Some(Arc::clone(&overlay));
         self.store.progress.reset();
+        self.store.pauses.allow(false);
         Some(Frozen { overlay, allowed: self.allowed })
     }
 

@@ -12,11 +12,13 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 use annulus_core::bugs::{Bug, planted};
 use redb::StorageBackend;
 use rustix::io::Errno;
 
+use super::checkpoint_pauses::Pauses;
 use super::checkpoint_progress::Progress;
 use super::checkpoint_reads::{CheckpointReads, PageList, job_of, joined_reads};
 use super::checksums::Checksums;
@@ -109,6 +111,7 @@ pub(super) struct StoreFile {
     pub(super) pool: Arc<ReadPool>,
     checkpoint_reads: Mutex<CheckpointReads>,
     pub(super) progress: Progress,
+    pub(super) pauses: Pauses,
     /// Path of the file, for messages.
     pub(super) path: String,
     checksums: Checksums,
@@ -191,6 +194,7 @@ impl StoreFile {
             pool: Arc::default(),
             checkpoint_reads: Mutex::default(),
             progress: Progress::default(),
+            pauses: Pauses::default(),
             path,
             checksums: Checksums::default(),
             disk: Arc::clone(disk),
@@ -360,6 +364,7 @@ impl StoreFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.pause_if_due();
         let (mut changes, bytes) = (self.changes(), offset..offset + data.len() as u64);
         changes.written.push(offset);
         self.checkpoint_reads().written(offset, data.len(), &self.progress);
@@ -382,10 +387,15 @@ impl StoreFile {
         self.shrink_buffer(&mut changes, self.max_buffer_bytes)
     }
 
+    fn pause_if_due(&self) {
+        self.pauses.take(Instant::now).inspect(|pause| self.pool.pause(*pause));
+    }
+
     /// Each page stays in the buffer until the file has it.
     fn shrink_buffer(&self, changes: &mut Changes, max_bytes: usize) -> io::Result<()> {
         let mut pages = Vec::new();
         while self.buffer().bytes() > max_bytes {
+            self.pause_if_due();
             let offset = self.buffer().next_write(JOINED_BYTES, &mut pages);
             self.write_to_file(changes, offset, &pages)?;
             self.buffer().remove(offset..offset + pages.len() as u64);

@@ -27,6 +27,8 @@ const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
 const CALM_BYTES_PER_MS: u128 = 32;
 /// After this time, a checkpoint is urgent in any case.
 const MAX_CALM_TIME: Duration = Duration::from_secs(30);
+/// A checkpoint pauses as if the next one were due after at most this time.
+const MAX_PAUSED_INTERVAL: Duration = Duration::from_secs(5);
 /// Writes follow the progress of a checkpoint once it has run for this time.
 const PACED_FROM: Duration = Duration::from_millis(250);
 /// Writes are not slowed below the rate that fills an overlay in this time, unless the checkpoint needs even longer.
@@ -110,6 +112,8 @@ pub(super) struct Checkpoints<D> {
     is_due: bool,
     /// The overlay has reached three quarters of its allowed size during the last checkpoint, so the next checkpoint starts immediately.
     is_behind: bool,
+    /// Whether the running checkpoint has started for that reason.
+    is_catching_up: bool,
     follow_up: FollowUp,
     /// Time since which the active overlay is not empty.
     overlay_since: Instant,
@@ -134,6 +138,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             stage: Stage::Idle,
             is_due: false,
             is_behind: false,
+            is_catching_up: false,
             follow_up: FollowUp::NotNeeded,
             overlay_since: now,
             segment_bytes: 0,
@@ -178,6 +183,17 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             || self.pressure(state) >= Pressure::RefuseWrites
             || self.disk != DiskState::Enough
             || now.since(self.began) >= MAX_CALM_TIME
+    }
+
+    /// Returns whether the running checkpoint is ahead of a schedule that ends at 5/8 of the way to the next one.
+    pub(super) fn may_pause(&self, now: Instant, state: &D::State) -> bool {
+        let (age, allowed) = (now.since(self.began), FULL_PROGRESS / 8 + self.space.progress(state) / 2);
+        self.is_running()
+            && !self.is_catching_up
+            && self.disk == DiskState::Enough
+            && self.segment_bytes as u128 > CALM_BYTES_PER_MS * age.as_millis()
+            && age < self.limits.overlay_age.min(MAX_PAUSED_INTERVAL) * allowed / FULL_PROGRESS
+            && self.load(state) < self.limits.overlay_bytes / FULL_PROGRESS as usize * allowed as usize
     }
 
     /// Passes the state of the disk and the pressure to the lane.
@@ -268,7 +284,7 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         }
         self.stage = Stage::Running;
         self.began = now;
-        self.is_behind = false;
+        self.is_catching_up = std::mem::take(&mut self.is_behind);
         self.overlay_since = now;
         self.segment_bytes = 0;
         true

@@ -299,6 +299,11 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
         self.checkpoints.is_running()
     }
 
+    /// Returns whether a running checkpoint competes with writes, and has more time than it needs.
+    pub fn may_checkpoint_pause(&self, now: Instant, lane: &Lane<D::State>) -> bool {
+        self.checkpoints.may_pause(now, lane.state()) && !self.intake.has_waiting() && !lane.has_waiting_chunks()
+    }
+
     /// Returns whether a running checkpoint needs parallel reads, even if that delays those of requests. Call this with each tick.
     pub fn measure_checkpoint_urgency(&mut self, now: Instant, lane: &Lane<D::State>) -> bool {
         self.checkpoints.measure_urgency(now, lane.state()) || self.intake.has_waiting() || lane.has_waiting_chunks()

@@ -316,6 +316,19 @@ fn a_checkpoint_is_due_for_a_large_or_old_overlay_or_a_long_wal() {
 }
 
 #[test]
+fn a_checkpoint_pauses_only_under_writes_and_while_it_is_ahead() {
+    let may_pause = |wal_bytes, ms, overlay_bytes| {
+        let mut checkpoints = checkpoints();
+        checkpoints.update_due(Instant(0), &overlay(40_000));
+        assert!(checkpoints.begin(Instant(0), &overlay(40_000)));
+        checkpoints.count_round(wal_bytes);
+        checkpoints.may_pause(Instant(0) + Duration::from_millis(ms), &overlay(overlay_bytes))
+    };
+    assert!(may_pause(10_000, 100, 14_000) && may_pause(90_000, 1800, 0));
+    assert!(!may_pause(1000, 100, 14_000) && !may_pause(10_000, 100, 15_000) && !may_pause(90_000, 1900, 0));
+}
+
+#[test]
 fn a_checkpoint_waits_for_space() {
     let mut checkpoints = checkpoints();
     for (state, begins) in [(overlay(50_001), false), (overlay(50_000), true)] {

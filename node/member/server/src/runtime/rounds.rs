@@ -251,6 +251,7 @@ impl Rounds {
         }
         self.lane.step(now, Input::Tick)?;
         self.lane.state().read_pool().pace_checkpoint(self.flow.measure_checkpoint_urgency(now, &self.lane));
+        self.lane.state().allow_checkpoint_pauses(self.flow.may_checkpoint_pause(now, &self.lane));
         self.shared.update_gauges(now, self.timer.tick(), &self.lane);
         if let Some(map) = self.lane.replica(GroupId::MAP).and_then(Replica::map) {
             self.outbox.resend_map(map);
