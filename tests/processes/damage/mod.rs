@@ -4,4 +4,5 @@ mod campaign;
 mod copies;
 mod flips;
 mod repairs;
+mod runs;
 pub(crate) mod scene;
