@@ -138,16 +138,17 @@ impl Checkpointer {
         } else {
             CHECKPOINTS_TO_FREE
         };
-        let follow_up = match self.recent {
-            Recent { is_releasing: true, .. } if !is_busy => FollowUp::Soon,
-            Recent { .. } if had_runs && spare.is_short => FollowUp::Soon,
-            Recent { until_free: 0, .. } => FollowUp::NotNeeded,
-            Recent { .. } => FollowUp::Useful,
-        };
+        let run_records = self.tables.statistics.run_records;
         self.tables =
             self.tables.open_next(&self.database, &self.store, &mut self.damages, self.metadata.used, &self.limits)?;
         // Otherwise the next requests would have to read the new filters.
         fetched(&self.store, |attempt| self.tables.with_runs().for_each(|stored| stored.runs.load_filters(attempt)));
+        let follow_up = match self.recent {
+            Recent { is_releasing: true, .. } if !is_busy => FollowUp::Soon,
+            Recent { .. } if spare.is_short && self.tables.statistics.run_records < run_records => FollowUp::Soon,
+            Recent { until_free: 0, .. } => FollowUp::NotNeeded,
+            Recent { .. } => FollowUp::Useful,
+        };
         let (tables, replaced) = (self.tables.clone(), std::mem::take(&mut *self.store.checkpoint_reads()).replaced);
         Ok(Checkpointed { tables, replaced, segment, number: metadata.checkpoint, follow_up })
     }

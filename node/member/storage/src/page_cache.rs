@@ -50,12 +50,6 @@ pub(super) struct Reserved {
     bytes: usize,
 }
 
-impl Reserved {
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
-
 impl Drop for Reserved {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use annulus_core::flow::CheckpointSpace;
+use annulus_core::flow::{CheckpointSpace, FollowUp};
 use annulus_core::lane::DiskState;
 use annulus_core::map::level::{RUNS_LEVEL, SUPPORTED};
 use annulus_core::state::State;
@@ -74,6 +74,17 @@ impl Large {
         self.lane = open(&self.disk, None).unwrap();
     }
 
+    /// Leaves only the reserve.
+    fn fill_disk(&mut self, space: &LaneSpace) {
+        self.lane.checkpointer.release(store_file::Release::ALL).unwrap();
+        // The first size creates the reserve.
+        for free_bytes in [8 << 20, 0] {
+            let size = self.disk.used() + free_bytes;
+            self.disk.settings().size = Some(size);
+            space.volume().tend();
+        }
+    }
+
     fn take_reads(&self) -> usize {
         std::mem::take(&mut self.disk.settings().reads)
     }
@@ -112,6 +123,7 @@ fn a_restart_reads_no_run_and_filters_save_the_reads_of_gets_and_listings() {
     (0..14).for_each(|_| _ = large.change(Some(VALUE_BYTES)));
     large.restart();
     assert!(large.statistics().runs >= 4 && large.take_reads() <= without_runs + 4);
+    assert_eq!(large.lane.checkpointer.space().first_follow_up(&large.lane.state), FollowUp::Useful);
     let numbers = (0..2000).map(|at| at * 48_271 % KEYS);
     assert!(numbers.clone().all(|number| large.lane.state.get(table(1), &key(number)).unwrap().is_some()));
     let of_gets = large.take_reads();
@@ -161,13 +173,7 @@ fn a_disk_that_fills_up_while_it_has_runs_accepts_deletions_and_gets_its_space_b
     let mut large = Large::new(SUPPORTED);
     (0..14).for_each(|round| _ = large.change((round % 2 == 0).then_some(VALUE_BYTES)));
     let (mut space, full) = (large.lane.checkpointer.space(), large.disk.stored(FILE));
-    large.lane.checkpointer.release(store_file::Release::ALL).unwrap();
-    // The first size creates the reserve.
-    for free_bytes in [4 << 20, 0] {
-        let size = large.disk.used() + free_bytes;
-        large.disk.settings().size = Some(size);
-        space.volume().tend();
-    }
+    large.fill_disk(&space);
     assert!(space.volume().state() == DiskState::Full && large.statistics().runs >= 4);
     for number in 0..KEYS / 2 {
         large.lane.state.delete(table(1), key(number));
@@ -182,4 +188,42 @@ fn a_disk_that_fills_up_while_it_has_runs_accepts_deletions_and_gets_its_space_b
     space.volume().tend();
     assert_eq!((space.plan(&large.lane.state).0, large.statistics().runs), (DiskState::Enough, 0));
     assert!(large.disk.stored(FILE) < full / 2 && all(&large.lane.state, table(1)) == expected);
+}
+
+#[test]
+fn the_tombstones_of_leaves_with_few_records_are_removed_too() {
+    let mut large = Large::new(SUPPORTED);
+    (KEYS..KEYS + 1024).for_each(|number| large.lane.state.put(table(1), key(number), vec![1; 1500].into()));
+    checkpoint(&mut large.lane);
+    (KEYS..KEYS + 1024).for_each(|number| large.lane.state.delete(table(1), key(number)));
+    large.change(Some(VALUE_BYTES));
+    let before = large.statistics().run_records;
+    assert!(before > 2000 && !large.has_key_in(&key(KEYS), b"v"));
+    large.change(Some(VALUE_BYTES));
+    assert!(large.statistics().run_records < before + 400);
+}
+
+#[test]
+fn a_disk_with_only_its_reserve_continues_to_insert_tombstones() {
+    let mut large = Large::new(SUPPORTED);
+    large.change(None);
+    let (space, before) = (large.lane.checkpointer.space(), large.statistics().run_records);
+    large.disk.write("other", vec![0; 64 << 20]);
+    large.fill_disk(&space);
+    checkpoint(&mut large.lane);
+    assert!(large.statistics().run_records < before);
+}
+
+#[test]
+fn filters_that_do_not_fit_into_the_cache_stay_on_the_disk() {
+    let mut large = Large::new(SUPPORTED);
+    large.change(Some(VALUE_BYTES));
+    let deep = |at| Bytes::from([&key(scattered(at))[..], b"/a/b/c/d/e"].concat());
+    (0..CHANGES).for_each(|at| large.lane.state.put(table(1), deep(at), Bytes::new()));
+    checkpoint(&mut large.lane);
+    large.restart();
+    let cache = &large.lane.checkpointer.store.cache;
+    let _others = cache.reserve(cache.max_reserved_bytes() - 5 * CHANGES);
+    assert!((0..CHANGES).all(|at| large.lane.state.get(table(1), &deep(at)).unwrap().is_some()));
+    assert!(large.statistics().runs == 2 && cache.can_reserve(0));
 }

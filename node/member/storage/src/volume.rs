@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
-use annulus_core::flow::CheckpointSpace;
+use annulus_core::flow::{CheckpointSpace, FollowUp};
 use annulus_core::lane::DiskState;
 use annulus_core::state::State;
 
@@ -55,7 +55,7 @@ const SPARE_DIVISOR: u64 = 6;
 pub(super) struct Spare {
     /// Includes a part of the reserve, because deletions need removals to return their space.
     pub(super) removal_bytes: u64,
-    /// Includes none of the reserve, because an insertion can split pages.
+    /// Leaves half of the reserve to deletions, because an insertion can also split pages.
     pub(super) merge_bytes: u64,
     pub(super) free_percent: usize,
     pub(super) is_short: bool,
@@ -178,15 +178,14 @@ impl Volume {
 
     /// Returns the spare space of one lane.
     pub(super) fn spare(&self) -> Spare {
-        let Shared { lanes, planned, total, .. } = &*self.0;
+        let Shared { lanes, planned, total, wanted, .. } = &*self.0;
+        let left = self.0.available().map(|bytes| bytes.saturating_sub(planned.load(Ordering::Relaxed)));
         let of_lane =
             |bytes: Option<u64>| bytes.unwrap_or(u64::MAX) / (SPARE_DIVISOR * lanes.load(Ordering::Relaxed).max(1));
         let percent = |bytes: u64| (bytes / (total.load(Ordering::Relaxed) / 100).max(1)) as usize;
         Spare {
-            removal_bytes: of_lane(
-                self.0.available().map(|bytes| bytes.saturating_sub(planned.load(Ordering::Relaxed))),
-            ),
-            merge_bytes: of_lane(self.0.unplanned()),
+            removal_bytes: of_lane(left),
+            merge_bytes: of_lane(left.map(|bytes| bytes.saturating_sub(wanted.load(Ordering::Relaxed) / 2))),
             free_percent: self.0.unplanned().map_or(100, percent),
             is_short: self.is_short_of_space(),
         }
@@ -229,6 +228,10 @@ impl CheckpointSpace for LaneSpace {
 
     fn progress(&self, state: &LaneState) -> u32 {
         state.checkpoint_progress()
+    }
+
+    fn first_follow_up(&self, state: &LaneState) -> FollowUp {
+        if state.statistics().runs > 0 { FollowUp::Useful } else { FollowUp::NotNeeded }
     }
 
     fn has_space(&mut self, state: &LaneState) -> bool {

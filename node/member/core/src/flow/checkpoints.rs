@@ -72,6 +72,10 @@ pub trait CheckpointSpace {
     fn overlay_bytes(&self, state: &Self::State, limit: usize) -> usize;
     /// Estimates how much the running checkpoint has written, from 0 to [`FULL_PROGRESS`].
     fn progress(&self, state: &Self::State) -> u32;
+    /// Returns whether the checkpoints before a restart have left work.
+    fn first_follow_up(&self, _state: &Self::State) -> FollowUp {
+        FollowUp::NotNeeded
+    }
     /// Returns whether the disk has space for a checkpoint of this state and for those that other lanes plan. If not,
     /// no checkpoint may start, because redb can't stop halfway.
     fn has_space(&mut self, state: &Self::State) -> bool;
@@ -148,6 +152,11 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             disk: DiskState::default(),
             is_wal_full: false,
         }
+    }
+
+    /// Schedules the work that the checkpoints before a restart have left.
+    pub(super) fn resumed(self, state: &D::State) -> Self {
+        Self { follow_up: self.space.first_follow_up(state), ..self }
     }
 
     pub(super) fn is_due(&self) -> bool {

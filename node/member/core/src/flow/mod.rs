@@ -80,7 +80,7 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
             queued,
             requests: FairQueue::default(),
             cancelled: BTreeSet::new(),
-            checkpoints: Checkpoints::new(space, limits, budgets.segment, now),
+            checkpoints: Checkpoints::new(space, limits, budgets.segment, now).resumed(lane.state()),
             disk: DiskLoad::default(),
             counted_replies: 0,
         }

@@ -1,7 +1,7 @@
 //! Does the merges of a checkpoint, in batches of records.
 //!
 //! Each batch moves the smallest keys of the inputs to the output. So a merge can pause after any batch, and has no state besides its runs.
-//! It reads the runs of the last commit, which the transaction does not change.
+//! It reads the runs of the last commit, whose pages stay valid during the transaction.
 
 use annulus_core::bugs::{Bug, planted};
 use redb::Error;
@@ -47,8 +47,9 @@ impl<'a> Merger<'a> {
         Self { writer, max_bytes, written_before: writer.store.written_bytes(), bounds_bytes: 0 }
     }
 
-    /// Moves the records, or stops at damage or at the end of the space. Call it before the changes of the table are written.
-    pub(super) fn run(&mut self, merge: &Merge, stored: &StoredTable, placement: &Placement) -> Result<(), Error> {
+    /// Returns the number of records that it has moved. It stops early at damage, or at the end of the space.
+    /// Call it before the changes of the table are written.
+    pub(super) fn run(&mut self, merge: &Merge, stored: &StoredTable, placement: &Placement) -> Result<usize, Error> {
         let (inputs, writer) = (&stored.runs.list[merge.inputs.clone()], self.writer);
         let trees_bytes = (inputs.len() as u64 + 1) * TREE_BYTES;
         let (mut from, mut moved) = (Vec::new(), 0);
@@ -74,7 +75,7 @@ impl<'a> Merger<'a> {
             let Some(next_key) = batch.next_key else { break };
             from = next_key;
         }
-        Ok(())
+        Ok(moved)
     }
 
     fn write<'r>(

@@ -102,7 +102,9 @@ impl<'a> Commit<'a> {
         let mut merger = Merger::new(writer, self.max_merge_bytes(new_records));
         for merge in &merges {
             let stored = self.stored(merge.table).expect("only stored tables have runs");
-            merger.run(merge, stored, placements.get(&merge.table).unwrap_or(&Placement::default()))?;
+            if merger.run(merge, stored, placements.get(&merge.table).unwrap_or(&Placement::default()))? == 0 {
+                self.schedule.cancel(merge);
+            }
         }
         for (table, placement) in &placements {
             writer.write_table(*table, self.stored(*table), &placement.for_table)?;
@@ -146,6 +148,7 @@ impl<'a> Commit<'a> {
         evidence.iter().try_for_each(|name| writer.rename(name, &format!("{EVIDENCE_PREFIX}{name}")))
     }
 
+    /// Returns the keys whose tombstones have slowed a scan.
     /// Their deletions may take half of `spare_bytes`. The rest is for their removal from the runs.
     fn dead_keys(&self, spare_bytes: &mut u64) -> Result<DeadKeys, Error> {
         let (mut dead, mut memory, kept_bytes) = (DeadKeys::new(), 0, *spare_bytes / 2);
@@ -162,7 +165,7 @@ impl<'a> Commit<'a> {
         Ok(dead)
     }
 
-    /// Also returns the number of scattered changes.
+    /// Divides all changes between tables and new runs. Also returns the number of scattered ones.
     fn place<'c>(&self, dead: &'c DeadKeys, mut spare_bytes: u64) -> Result<(Placements<'c>, usize), Error>
     where
         'a: 'c,
@@ -183,10 +186,17 @@ impl<'a> Commit<'a> {
                 placements.insert(table, Placement::direct(changes));
                 continue;
             };
-            let is_searched = adds_runs && stored.runs.list.len() < MAX_RUNS;
-            let found = if is_searched { scatter::find(stored, &changes, self.limits) } else { Ok(Vec::new()) };
-            let placed = found.and_then(|is_scattered| {
+            let found = if adds_runs { scatter::find(stored, &changes, self.limits) } else { Ok(Vec::new()) };
+            let placed = found.and_then(|mut is_scattered| {
+                for key in dead.get(&table).into_iter().flatten() {
+                    let at = changes.partition_point(|change| change.key < &key[..]);
+                    is_scattered.get_mut(at).into_iter().for_each(|is_scattered| *is_scattered = false);
+                }
+                // They count also if they go to the table, so that the merges catch up.
                 new_records += is_scattered.iter().filter(|is_scattered| **is_scattered).count();
+                if stored.runs.list.len() >= MAX_RUNS {
+                    is_scattered.clear();
+                }
                 Placement::new(stored, changes, &is_scattered, &mut spare_bytes)
             });
             placements.extend(unless_damaged(stored, placed)?.map(|placement| (table, placement)));

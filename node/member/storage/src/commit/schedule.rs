@@ -21,7 +21,7 @@ use annulus_core::state::TableId;
 use crate::options::RunLimits;
 use crate::runs::Span;
 
-/// A table with this number of runs gets scattered changes directly.
+/// A table with this number of runs gets another one only if there is no space to remove keys from them.
 pub(super) const MAX_RUNS: usize = 24;
 /// From this number of runs of a table, merges accept inputs whose sizes differ more.
 const MANY_RUNS: usize = 8;
@@ -69,7 +69,7 @@ pub(super) struct Load {
     pub(super) max_filter_bytes: usize,
 }
 
-/// The unfinished insertions. After a restart, they begin again with all runs.
+/// The unfinished insertions. A restart forgets them, which only costs some writes.
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
     /// The last checkpoint whose changes each one includes. Newer runs would make it rewrite the same pages again.
@@ -124,7 +124,11 @@ impl Schedule {
         let mut planned = self.insertions(shapes, load, limits);
         let (mut due, mut moved) = (Vec::new(), 0);
         for shape in shapes {
-            let allowed = load.new_records * shape.runs.len().min(2 * MAX_MERGED_FACTOR) / 2;
+            let allowed = match load.new_records {
+                // On a full disk, each checkpoint can add a small run.
+                0 if shape.runs.len() >= MAX_RUNS => limits.idle_records,
+                new => new * shape.runs.len().min(2 * MAX_MERGED_FACTOR) / 2,
+            };
             due.extend(shape.merges(self.inserted_runs(shape), limits).into_iter().map(|merge| (merge, allowed)));
         }
         // This order removes the most runs.
@@ -134,7 +138,18 @@ impl Schedule {
             moved += records;
             planned.extend((records > 0).then_some(Merge { records, ..merge }));
         }
+        if load.new_records == 0 {
+            // The insertions would take all of the space.
+            planned.sort_by_key(|merge| merge.output.is_none());
+        }
         planned
+    }
+
+    /// Records that a planned merge has moved nothing.
+    pub(super) fn cancel(&mut self, merge: &Merge) {
+        if merge.output.is_none() {
+            self.inserting.remove(&merge.table);
+        }
     }
 
     /// An insertion rewrites most pages of its table. So it is cheapest where the runs have the most records for each page.
@@ -145,7 +160,7 @@ impl Schedule {
         };
         let (mut shapes, mut planned) = (Vec::from_iter(shapes), Vec::new());
         shapes.sort_by_cached_key(|shape| Reverse((self.inserted_runs(shape) > 0, shape.per_mille())));
-        // The runs of an unfinished insertion are not merged, so it must not pause.
+        // The runs of an unfinished insertion are not merged, so the first one continues also without a backlog.
         let mut least = if self.inserting.is_empty() { 0 } else { load.new_records };
         for shape in shapes {
             let allowed = left.max(std::mem::take(&mut least));

@@ -10,7 +10,7 @@ use crate::attempt::Attempt;
 use crate::cached_tree::{CachedTree, Stop};
 use crate::page_cache::Reserved;
 
-/// The assumed size of a filter that is not in memory, for each record.
+/// The assumed size of a filter that was never read, for each record.
 const FILTER_BYTES_PER_RECORD: usize = 2;
 
 /// The numbers of the checkpoints whose changes a run has.
@@ -47,7 +47,14 @@ impl fmt::Display for Span {
 pub(crate) struct Run {
     pub(crate) span: Span,
     pub(crate) tree: Arc<CachedTree>,
-    filter: Arc<OnceLock<(Filter, Reserved)>>,
+    filter: Arc<LazyFilter>,
+}
+
+#[derive(Default)]
+struct LazyFilter {
+    loaded: OnceLock<(Filter, Reserved)>,
+    /// Known from the first read, also if the filter did not fit into the cache.
+    bytes: OnceLock<usize>,
 }
 
 impl Run {
@@ -60,13 +67,13 @@ impl Run {
 
     /// Returns the memory that the filter takes, or an estimate.
     pub(crate) fn filter_bytes(&self) -> usize {
-        self.filter.get().map_or(self.tree.records * FILTER_BYTES_PER_RECORD, |(_, reserved)| reserved.bytes())
+        self.filter.bytes.get().copied().unwrap_or(self.tree.records * FILTER_BYTES_PER_RECORD)
     }
 
     /// Returns `None` while other filters take too much of the cache. The caller must then search the run.
     pub(super) fn filter(&self, attempt: &Attempt) -> Result<Option<&Filter>, Stop> {
         let cache = &self.tree.store.cache;
-        if self.filter.get().is_none() && cache.can_reserve(self.filter_bytes()) {
+        if self.filter.loaded.get().is_none() && cache.can_reserve(self.filter_bytes()) {
             let (mut filter, mut is_valid) = (Filter::default(), true);
             self.tree.range(attempt, FILTER_KEYS.start, FILTER_KEYS.end, &mut |key, stored| {
                 is_valid &= filter.add_part(key, stored).is_some();
@@ -75,10 +82,12 @@ impl Run {
             if !is_valid {
                 return Err(Stop::BadRecord);
             }
-            let reserved = cache.reserve(filter.bytes());
-            self.filter.get_or_init(|| (filter, reserved));
+            let bytes = *self.filter.bytes.get_or_init(|| filter.bytes());
+            if cache.can_reserve(bytes) {
+                self.filter.loaded.get_or_init(|| (filter, cache.reserve(bytes)));
+            }
         }
-        Ok(self.filter.get().map(|(filter, _)| filter))
+        Ok(self.filter.loaded.get().map(|(filter, _)| filter))
     }
 
     /// Verifies the pages of the filter on the device.
