@@ -24,7 +24,7 @@ use crate::runs::Span;
 /// A table with this number of runs gets another one only if there is no space to remove keys from them.
 pub(super) const MAX_RUNS: usize = 24;
 /// From this number of runs of a table, merges accept inputs whose sizes differ more.
-const MANY_RUNS: usize = 8;
+const MANY_RUNS: usize = 16;
 /// Merges move half as many times the new records as their table has runs, but at most this multiple.
 const MAX_MERGED_FACTOR: usize = 6;
 /// An insertion can last for many checkpoints. It leaves the newest runs to merges if each has less than 1/N of the records of all runs.
@@ -109,8 +109,12 @@ impl Shape {
         }
         let growth = if count - first < MANY_RUNS { limits.merge_percent } else { limits.merge_percent / 2 };
         let is_due = |start: &usize| self.records_in(*start..count) * 100 >= self.runs[*start].1 * growth;
-        if let Some(start) = (first..count - 1).find(is_due) {
-            add(start..count, Span { first: self.runs[start].0.first, last: self.runs[count - 1].0.last });
+        while let Some(start) = (first..count - 1).find(is_due) {
+            // Much smaller runs have their own merge, because a large one may have to wait.
+            let is_similar = |at: &usize| self.runs[*at].1 >= self.runs[start].1 / 2;
+            let last = (start + 1..count).rfind(is_similar).unwrap_or(count - 1);
+            add(start..last + 1, Span { first: self.runs[start].0.first, last: self.runs[last].0.last });
+            first = last + 1;
         }
         merges
     }
