@@ -446,7 +446,7 @@ impl World {
     /// Ends all faults, except changed clock rates.
     pub(super) fn heal(&mut self) -> Result<(), RunError> {
         self.env.network.heal();
-        self.scenario.end_slow_checkpoints();
+        self.scenario.end_slow_disks();
         let now = self.env.events.now();
         for index in 0..self.members.len() {
             self.restore_disk(index);

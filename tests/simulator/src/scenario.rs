@@ -708,12 +708,13 @@ impl Scenario {
         }
     }
 
-    /// Lets checkpoints write at least 50 KB per second. A slower disk is a fault: with a tiny overlay, a follower
-    /// would need longer for its backlog than the limits for progress allow.
-    pub(crate) fn end_slow_checkpoints(&mut self) {
+    /// Lets checkpoints write at least 50 KB per second, and reads take at most 2 ms. A slower disk is a fault: with a tiny overlay or
+    /// without a cache, a follower would need longer for its backlog than the limits for progress allow.
+    pub(crate) fn end_slow_disks(&mut self) {
         const US_PER_BYTE: u64 = 20;
         let longest = self.limits.overlay_bytes as u64 * US_PER_BYTE;
         self.checkpoint_us = longest.min(*self.checkpoint_us.start())..=longest.min(*self.checkpoint_us.end());
+        self.read_us = self.read_us.take().map(|time| *time.start()..=(2 * MILLI).min(*time.end()));
     }
 }
 
