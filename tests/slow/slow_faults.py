@@ -15,17 +15,22 @@ HUNG_MS = 600_000
 
 
 @contextmanager
-def delayed_calls(member: Member, calls: str, delay_ms: int, every: int = 1, threads: Sequence[int] = ()) -> Iterator[None]:
-    """Delays one of `every` calls in these threads, or in all."""
+def changed_calls(member: Member, changes: dict[str, str], threads: Sequence[int] = ()) -> Iterator[None]:
+    """Changes system calls in these threads, or in all. Each change has the syntax of `strace --inject`."""
     targets = [f"--attach={thread}" for thread in threads] or ["--follow-forks", f"--attach={member.pid}"]
-    command = ["strace", "-o", os.devnull, f"--trace={calls}", f"--inject={calls}:delay_enter={delay_ms}ms:when=1+{every}"]
+    command = ["strace", "-o", os.devnull, f"--trace={','.join(changes)}"]
+    command += [f"--inject={calls}:{change}" for calls, change in changes.items()]
     with subprocess.Popen([*command, *targets], stderr=subprocess.PIPE, text=True) as strace:
         try:
             if "attached" not in (line := next(iter(strace.stderr or ()), "")):
-                raise AssertionError(f"strace can't delay the calls: {line}")
+                raise AssertionError(f"strace can't change the calls: {line}")
             yield
         finally:
             strace.kill()
+
+
+def delayed_calls(member: Member, calls: str, delay_ms: int, threads: Sequence[int] = ()) -> AbstractContextManager[None]:
+    return changed_calls(member, {calls: f"delay_enter={delay_ms}ms"}, threads)
 
 
 def slow_syncs(member: Member, delay_ms: int) -> AbstractContextManager[None]:
@@ -37,8 +42,8 @@ def slow_reads(member: Member, delay_ms: int) -> AbstractContextManager[None]:
 
 
 def limited_reads(member: Member) -> AbstractContextManager[None]:
-    """Like a volume at its limit, lets reads pass in bursts."""
-    return delayed_calls(member, "pread64", 60, every=25)
+    """Like a volume at its limit, lets reads pass in bursts. The kernel's cache has no page, so it can't serve the reads instead."""
+    return changed_calls(member, {"pread64": "delay_enter=60ms:when=1+25", "preadv2": "error=EAGAIN"})
 
 
 def slow_rounds(member: Member) -> AbstractContextManager[None]:
