@@ -178,7 +178,7 @@ fn a_disk_that_fills_up_while_it_has_runs_accepts_deletions_and_gets_its_space_b
     for number in 0..KEYS / 2 {
         large.lane.state.delete(table(1), key(number));
         if space.overlay_bytes(&large.lane.state, 1 << 20) >= 1 << 20 {
-            assert!(space.has_space(&large.lane.state), "after {number} deletions");
+            assert!(space.has_space(&large.lane.state, 0), "after {number} deletions");
             checkpoint(&mut large.lane);
             space.volume().tend();
         }

@@ -234,10 +234,10 @@ impl CheckpointSpace for LaneSpace {
         if state.statistics().runs > 0 { FollowUp::Useful } else { FollowUp::NotNeeded }
     }
 
-    fn has_space(&mut self, state: &LaneState) -> bool {
+    fn has_space(&mut self, state: &LaneState, base_bytes: usize) -> bool {
         // The state may have changed since the last plan.
         self.plan(state);
-        self.has_planned_space()
+        self.has_planned_space(base_bytes as u64)
     }
 }
 
@@ -247,10 +247,10 @@ impl LaneSpace {
         &self.volume
     }
 
-    fn has_planned_space(&self) -> bool {
+    fn has_planned_space(&self, extra_bytes: u64) -> bool {
         let shared = &*self.volume.0;
         shared.measure();
-        shared.available().is_none_or(|available| shared.planned.load(Ordering::Relaxed) <= available)
+        shared.available().is_none_or(|available| shared.planned.load(Ordering::Relaxed) + extra_bytes <= available)
     }
 }
 
@@ -564,6 +564,6 @@ mod tests {
         let volume = Volume::open(Arc::clone(&disk) as Arc<dyn Disk>);
         assert_eq!(volume.state(), DiskState::Enough);
         assert!(!disk.exists(RESERVE).unwrap());
-        assert!(volume.lane().has_planned_space());
+        assert!(volume.lane().has_planned_space(u64::MAX));
     }
 }

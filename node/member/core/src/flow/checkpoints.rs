@@ -76,9 +76,9 @@ pub trait CheckpointSpace {
     fn first_follow_up(&self, _state: &Self::State) -> FollowUp {
         FollowUp::NotNeeded
     }
-    /// Returns whether the disk has space for a checkpoint of this state and for those that other lanes plan. If not,
-    /// no checkpoint may start, because redb can't stop halfway.
-    fn has_space(&mut self, state: &Self::State) -> bool;
+    /// Returns whether the disk has space for a checkpoint of this state, for the start of its WAL segment, and for the checkpoints
+    /// that other lanes plan. If not, no checkpoint may start, because redb can't stop halfway.
+    fn has_space(&mut self, state: &Self::State, base_bytes: usize) -> bool;
 }
 
 /// An overlay takes log entries up to this multiple of its limit.
@@ -282,12 +282,12 @@ impl<D: CheckpointSpace> Checkpoints<D> {
             !self.is_running() && has_work && (self.is_behind || bytes >= self.limits.overlay_bytes || is_old);
     }
 
-    /// Returns whether a checkpoint begins, and with it a WAL segment.
-    pub(super) fn begin(&mut self, now: Instant, state: &D::State) -> bool {
+    /// Returns whether a checkpoint begins, and with it a WAL segment. That starts with a copy of entries of the size `base_bytes`.
+    pub(super) fn begin(&mut self, now: Instant, state: &D::State, base_bytes: usize) -> bool {
         if !std::mem::take(&mut self.is_due) {
             return false;
         }
-        if !self.space.has_space(state) {
+        if !self.space.has_space(state, base_bytes) {
             self.stage = Stage::WaitsForSpace;
             return false;
         }

@@ -36,7 +36,7 @@ use crate::flow::checkpoints::{Checkpoints, DiskLoad};
 use crate::flow::intake::Intake;
 use crate::lane::{DiskState, Durable, GroupWrite, Input, Lane, Operation, Output, Refusal, Reply};
 use crate::message::PeerMessage;
-use crate::replica::{Error, Slice, Stopwatch};
+use crate::replica::{Error, Replica, Slice, Stopwatch};
 use crate::routing::REPLY_GRACE;
 use crate::shares::FairQueue;
 use crate::time::Instant;
@@ -291,7 +291,8 @@ impl<D: CheckpointSpace, R: Copy + Ord> FlowControl<D, R> {
 
     /// Calls [`Lane::begin_checkpoint`] if a checkpoint is due and the disk has space for it. The caller must then freeze the state.
     pub fn begin_checkpoint(&mut self, now: Instant, lane: &mut Lane<D::State>) -> Option<Vec<GroupWrite>> {
-        self.checkpoints.begin(now, lane.state()).then(|| lane.begin_checkpoint())
+        let base_bytes = self.is_checkpoint_due().then(|| lane.replicas().map(Replica::unapplied_bytes).sum())?;
+        self.checkpoints.begin(now, lane.state(), base_bytes).then(|| lane.begin_checkpoint())
     }
 
     /// Whether a checkpoint has begun and not ended.

@@ -16,7 +16,7 @@ use crate::state::{MemoryState, State, TableId};
 const PROPOSED: usize = 3000;
 const LIMITS: Limits = Limits { overlay_bytes: 40_000, overlay_age: Duration::from_secs(60) };
 
-/// Space for an overlay of this size. A running checkpoint is half done.
+/// Space for an overlay and entries of this size. A running checkpoint is half done.
 struct Space(usize);
 
 impl CheckpointSpace for Space {
@@ -38,8 +38,8 @@ impl CheckpointSpace for Space {
         FULL_PROGRESS / 2
     }
 
-    fn has_space(&mut self, state: &MemoryState) -> bool {
-        state.overlay_bytes() <= self.0
+    fn has_space(&mut self, state: &MemoryState, base_bytes: usize) -> bool {
+        state.overlay_bytes() + base_bytes <= self.0
     }
 }
 
@@ -298,7 +298,7 @@ fn pressure_rises_from_three_quarters_of_the_overlay_during_a_checkpoint() {
     let mut checkpoints = checkpoints();
     assert_eq!(checkpoints.pressure(&overlay(80_000)), None);
     checkpoints.update_due(Instant(0), &overlay(40_000));
-    assert!(checkpoints.begin(Instant(0), &overlay(40_000)));
+    assert!(checkpoints.begin(Instant(0), &overlay(40_000), 0));
     let pressures = [29_999, 30_000, 39_999, 40_000, 79_999, 80_000].map(|bytes| checkpoints.pressure(&overlay(bytes)));
     assert_eq!(pressures, [None, HoldSnapshots, HoldSnapshots, RefuseWrites, RefuseWrites, RefuseEntries]);
 }
@@ -320,7 +320,7 @@ fn a_checkpoint_pauses_only_under_writes_and_while_it_is_ahead() {
     let may_pause = |wal_bytes, ms, overlay_bytes| {
         let mut checkpoints = checkpoints();
         checkpoints.update_due(Instant(0), &overlay(40_000));
-        assert!(checkpoints.begin(Instant(0), &overlay(40_000)));
+        assert!(checkpoints.begin(Instant(0), &overlay(40_000), 0));
         checkpoints.count_round(wal_bytes);
         checkpoints.may_pause(Instant(0) + Duration::from_millis(ms), &overlay(overlay_bytes))
     };
@@ -333,16 +333,28 @@ fn a_checkpoint_waits_for_space() {
     let mut checkpoints = checkpoints();
     for (state, begins) in [(overlay(50_001), false), (overlay(50_000), true)] {
         checkpoints.update_due(Instant(0), &state);
-        assert_eq!((checkpoints.begin(Instant(0), &state), checkpoints.waits_for_space()), (begins, !begins));
+        assert_eq!((checkpoints.begin(Instant(0), &state, 0), checkpoints.waits_for_space()), (begins, !begins));
         checkpoints.check(&state);
     }
+}
+
+#[test]
+fn a_checkpoint_also_needs_space_for_the_entries_that_are_not_applied() {
+    let mut store = Store::new();
+    let (space, budgets) = (Space(2 * LIMITS.overlay_bytes), Budgets::new(PROPOSED, 0, LogBudget::default()));
+    store.flow = FlowControl::new(&mut store.lane, space, budgets, LIMITS, store.now);
+    store.write(1, GroupId(1), put(PROPOSED));
+    let missing = 2 * LIMITS.overlay_bytes - PROPOSED - store.lane.state().overlay_bytes();
+    grow(store.lane.state_mut(), missing);
+    store.idle_round();
+    assert!(store.flow.begin_checkpoint(store.now, &mut store.lane).is_none() && store.flow.checkpoint_waits());
 }
 
 #[test]
 fn a_checkpoint_is_urgent_with_many_writes_or_a_full_overlay_or_after_a_long_time() {
     let mut checkpoints = checkpoints();
     checkpoints.update_due(Instant(0), &overlay(LIMITS.overlay_bytes));
-    assert!(checkpoints.begin(Instant(0), &overlay(LIMITS.overlay_bytes)));
+    assert!(checkpoints.begin(Instant(0), &overlay(LIMITS.overlay_bytes), 0));
     let ticks = [(1, 1000, 1, false), (2, 40_000, 1, true), (3, 0, 1, false), (4, 0, 40_000, true), (30, 0, 1, true)];
     for (seconds, written_bytes, overlay_bytes, is_urgent) in ticks {
         checkpoints.count_round(written_bytes);
