@@ -114,11 +114,11 @@ struct Attempt<T> {
 }
 
 impl<T: Content> Attempt<T> {
-    fn new(now: Instant, query: &Query) -> Self {
+    fn new(now: Instant, query: &Query, map: &Map) -> Self {
         Self {
             opened: 0,
             merge: Merge::new(),
-            reads: Reads::new(now),
+            reads: Reads::new(now, map.partitions()),
             items: Vec::with_capacity(query.limit.min(128)),
             bytes: 0,
             more: false,
@@ -142,7 +142,7 @@ impl<T: Content> Listing<T> {
     /// Starts a listing. The caller's clock must include suspension.
     pub fn new(mut query: Query, limits: Limits, map: Arc<Map>, now: Instant, deadline: Instant) -> Self {
         query.skip_passed_prefixes();
-        let (stage, attempt) = (Stage::Merging, Attempt::new(now, &query));
+        let (stage, attempt) = (Stage::Merging, Attempt::new(now, &query, &map));
         Self { query, limits, map, deadline, stage, attempt, pause_us: 0, queued: VecDeque::new(), open_calls: 0 }
     }
 
@@ -169,8 +169,7 @@ impl<T: Content> Listing<T> {
                 Stage::Reporting | Stage::Verifying => self.enter(Stage::Resuming { is_consistent: true }),
                 Stage::Resuming { is_consistent: false } => return Err(Error::Contended),
                 Stage::Resuming { is_consistent: true } => {
-                    let (more, positions) =
-                        (self.attempt.end().is_some(), self.attempt.reads.positions(self.map.partitions()));
+                    let (more, positions) = (self.attempt.end().is_some(), self.attempt.reads.positions());
                     return Ok(Next::Page(Page { items: std::mem::take(&mut self.attempt.items), more, positions }));
                 }
             }
@@ -316,7 +315,7 @@ impl<T: Content> Listing<T> {
     fn retry(&mut self, now: Instant, host: &mut dyn Host) {
         self.open_calls = 0;
         if now < self.deadline {
-            (self.attempt, self.pause_us) = (Attempt::new(now, &self.query), PAUSE_US);
+            (self.attempt, self.pause_us) = (Attempt::new(now, &self.query, &self.map), PAUSE_US);
             self.enter(Stage::Merging);
         } else {
             (self.attempt.items, self.attempt.bytes) = (Vec::new(), 0);

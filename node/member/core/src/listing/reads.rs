@@ -1,7 +1,6 @@
 //! Records the reads of one attempt, and decides whether its page can have a part of a transaction.
 //! `replica/requests/txns/recent.rs` is the side of the leaders.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use annulus_types::id::PartitionId;
@@ -17,7 +16,7 @@ use crate::time::Instant;
 const REPORTED_MARGIN_US: u64 = 100_000;
 
 /// The names with one prefix in one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Section {
     /// Index in the prefixes of the query.
     pub(super) prefix: usize,
@@ -29,14 +28,14 @@ pub(super) struct Section {
 pub(super) struct Reads {
     started: Instant,
     /// For each partition, the log index of its earliest read.
-    indexes: BTreeMap<PartitionId, u64>,
-    /// Only has reads with a report.
-    first_reads: BTreeMap<Section, FirstRead>,
+    indexes: Vec<Option<u64>>,
+    /// By prefix and partition. Only has reads with a report.
+    first_reads: Vec<Vec<Option<FirstRead>>>,
     /// The smallest key of the transactions that ended after the start. It is empty if a leader does not know them all.
     smallest_ended: Option<Bytes>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct FirstRead {
     index: u64,
     /// Whether the page has no other read of the partition. One read shows a local transaction completely or not at all.
@@ -44,8 +43,8 @@ struct FirstRead {
 }
 
 impl Reads {
-    pub(super) fn new(started: Instant) -> Self {
-        Self { started, indexes: BTreeMap::new(), first_reads: BTreeMap::new(), smallest_ended: None }
+    pub(super) fn new(started: Instant, partitions: u32) -> Self {
+        Self { started, indexes: vec![None; partitions as usize], first_reads: Vec::new(), smallest_ended: None }
     }
 
     /// Returns the time for which a leader must report the ended transactions.
@@ -69,11 +68,17 @@ impl Reads {
         report: Option<&TxnReport>,
         is_first: bool,
     ) {
-        for (section, index) in read {
-            self.indexes.entry(section.partition).and_modify(|known| *known = index.min(*known)).or_insert(index);
+        for (Section { prefix, partition }, index) in read {
+            let earliest = &mut self.indexes[partition.0 as usize];
+            *earliest = Some(earliest.map_or(index, |known| known.min(index)));
             if report.is_some() {
-                let first = FirstRead { index, is_only: is_first };
-                self.first_reads.entry(section).and_modify(|first| first.is_only = false).or_insert(first);
+                while self.first_reads.len() <= prefix {
+                    self.first_reads.push(vec![None; self.indexes.len()]);
+                }
+                match &mut self.first_reads[prefix][partition.0 as usize] {
+                    Some(first) => first.is_only = false,
+                    first => *first = Some(FirstRead { index, is_only: is_first }),
+                }
             }
         }
         let Some(TxnReport { within_us, ended, .. }) = report else { return };
@@ -94,23 +99,26 @@ impl Reads {
 
     /// Returns the log index of the first read of a section, if its leader has reported transactions.
     pub(super) fn first_index(&self, section: Section) -> Option<u64> {
-        self.first_reads.get(&section).map(|first| first.index)
+        self.first_read(section).map(|first| first.index)
+    }
+
+    fn first_read(&self, section: Section) -> Option<FirstRead> {
+        self.first_reads.get(section.prefix)?[section.partition.0 as usize]
     }
 
     /// Whether a transaction with keys up to `end` was prepared in a section after the first read there. If that is false for all
     /// sections, each transaction that the page shows was prepared before all reads. Reads wait for prepared transactions, so the
     /// page shows all of their changes.
     pub(super) fn has_prepared_txn(&self, section: Section, report: Option<TxnReport>, end: Option<&Bytes>) -> bool {
-        let is_only = self.first_reads[&section].is_only;
+        let is_only = self.first_read(section).expect("only sections with a report are verified").is_only;
         let counts = |written: &PreparedKey| is_in_page(&written.key, end) && !(written.is_local && is_only);
         let prepared = report.and_then(|report| report.prepared);
         prepared.is_none_or(|keys| keys.iter().any(counts) && !planted(Bug::ListingIgnoresLaterPrepare))
     }
 
     /// Returns the position of each partition. One without an index makes a watch reset.
-    pub(super) fn positions(&self, partitions: u32) -> Vec<Position> {
-        let position = |at| Position::after(self.indexes.get(&PartitionId(at)).copied().unwrap_or_default());
-        (0..partitions).map(position).collect()
+    pub(super) fn positions(&self) -> Vec<Position> {
+        self.indexes.iter().map(|index| Position::after(index.unwrap_or_default())).collect()
     }
 }
 

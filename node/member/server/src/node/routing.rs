@@ -213,7 +213,10 @@ impl Router for NodeRouter {
     }
 
     fn lane_of_read(&self, map: &Map, group: GroupId, consistency: Consistency) -> Option<(MemberId, usize)> {
-        let member = self.parts.choose_target(map, group, consistency == Consistency::Stale, 0)?;
+        let is_stale = consistency == Consistency::Stale;
+        // The request checks the link to this leader, once for all its partitions.
+        let leader = self.parts.shared.leaders.get(group).filter(|_| !is_stale);
+        let member = leader.or_else(|| self.parts.choose_target(map, group, is_stale, 0))?;
         // The members of a store usually have the same number of lanes.
         Some((member, self.parts.shared.lane_of(group)))
     }
