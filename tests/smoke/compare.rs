@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_compare::{Error, Load, Operation, Store};
 use annulus_harness::{Turn, annulus, skip};
+use tokio::time::timeout;
 
 const LOAD: Load =
     Load { clients: 4, keys: 32, value_bytes: 256, warm_up: Duration::ZERO, duration: Duration::from_secs(1) };
@@ -22,6 +23,19 @@ async fn check_every_operation(mut store: Store) {
 async fn every_compared_operation_succeeds_on_annulus() {
     let _turn = Turn::shared().await;
     check_every_operation(Store::start_annulus("Annulus", Path::new(annulus().get_program())).await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn a_compared_store_serves_after_a_pause() {
+    let _turn = Turn::shared().await;
+    let mut store = Store::start_annulus("Annulus", Path::new(annulus().get_program())).await.unwrap();
+    LOAD.fill(&mut store).await.unwrap();
+    store.pause();
+    assert!(timeout(Duration::from_secs(1), LOAD.fill(&mut store)).await.is_err(), "a paused store responds");
+    store.resume().await;
+    let sample = LOAD.measure(&mut store, Operation::Get).await.unwrap();
+    assert!(sample.operations > 0 && sample.errors == 0, "{sample:?}");
+    store.pause();
 }
 
 #[tokio::test]

@@ -96,17 +96,17 @@ impl Client {
         versions.try_into().map_err(|_| Failure("a key is missing".to_owned()))
     }
 
-    /// Puts both keys in one transaction. Returns false if they don't have the `expected` versions.
-    pub(crate) async fn put_both(
+    /// Puts the keys in one transaction. Returns false if the first two don't have the `expected` versions.
+    pub(crate) async fn put_all(
         &self,
-        keys: &[String; 2],
+        keys: &[String],
         value: &Bytes,
         expected: Option<[u64; 2]>,
     ) -> Result<bool, Failure> {
         let versions = keys.iter().zip(expected.into_iter().flatten());
         let conditions: Vec<Value> = versions.map(|(key, version)| json!({ "key": key, "version": version })).collect();
         let value = BASE64_STANDARD.encode(value);
-        let puts = keys.each_ref().map(|key| json!({ "put": { "key": key, "value_base64": value } }));
+        let puts = Vec::from_iter(keys.iter().map(|key| json!({ "put": { "key": key, "value_base64": value } })));
         Ok(self.transact(&keys[0], json!({ "if": conditions, "then": puts })).await?.committed)
     }
 

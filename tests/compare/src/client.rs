@@ -67,16 +67,16 @@ impl Client {
         }
     }
 
-    /// Puts both keys in one transaction. Returns false if they don't have the `expected` versions.
-    pub(crate) async fn put_both(
+    /// Puts the keys in one transaction. Returns false if the first two don't have the `expected` versions.
+    pub(crate) async fn put_all(
         &self,
-        keys: &[String; 2],
+        keys: &[String],
         value: &Bytes,
         expected: Option<[u64; 2]>,
     ) -> Result<bool, Failure> {
         match self {
-            Self::Annulus(client) => client.put_both(keys, value, expected).await,
-            Self::Etcd(client) => client.put_both(keys, value, expected).await,
+            Self::Annulus(client) => client.put_all(keys, value, expected).await,
+            Self::Etcd(client) => client.put_all(keys, value, expected).await,
         }
     }
 }

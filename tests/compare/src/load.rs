@@ -4,12 +4,15 @@
 //! period. Errors always count, also during the warm-up.
 
 use std::ops::Range;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use annulus_types::ring::partition_of;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::client::Client;
 use crate::error::{Error, Failure};
@@ -21,8 +24,13 @@ use crate::store::Store;
 /// Number of keys that [`Operation::Update`] uses.
 pub const CONTENDED_KEYS: u32 = 16;
 /// Number of clients that fill a store, whatever the load.
-const FILL_CLIENTS: u32 = 64;
-/// Time limit for a put that fills a store, and for the last request of a round.
+const FILL_CLIENTS: u32 = 9;
+/// Limits of a transaction that fills a store.
+const MAX_BATCH_KEYS: usize = 128;
+const MAX_BATCH_BYTES: usize = 256 << 10;
+/// The default of `annulus dev`.
+const PARTITIONS: u32 = 128;
+/// Time limit for a transaction that fills a store, and for the last request of a round.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Keeps a client whose requests fail at once from using a whole core.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
@@ -39,20 +47,38 @@ pub struct Load {
 }
 
 impl Load {
-    /// Puts every key once. Fails at the first error.
+    /// Puts every key once, in random order. A store that was filled in ascending order would have no merges in its first rounds.
     pub async fn fill(self, store: &mut Store) -> Result<(), Error> {
-        let (routes, value, mut tasks) = (store.routes().await?, self.random_value(), JoinSet::new());
-        for number in 0..FILL_CLIENTS.min(self.keys) {
-            let (client, value) = (routes.client(number), value.clone());
+        let (routes, value) = (store.routes().await?, self.random_value());
+        let (mut tasks, batches) = (JoinSet::new(), Arc::new(Mutex::new(self.fill_batches())));
+        for number in 0..FILL_CLIENTS {
+            let (client, value, batches) = (routes.client(number), value.clone(), Arc::clone(&batches));
+            let next = move || batches.lock().expect("no task panics").pop();
             tasks.spawn(async move {
-                for index in (number..self.keys).step_by(FILL_CLIENTS as usize) {
-                    timeout(RESPONSE_TIMEOUT, client.put(&key(index), &value)).await.map_err(|_| no_response())??;
+                while let Some(batch) = next() {
+                    put_patiently(&client, &Vec::from_iter(batch.into_iter().map(key)), &value).await?;
                 }
                 Ok(())
             });
         }
         let filled: Result<(), Failure> = tasks.join_all().await.into_iter().collect();
         filled.map_err(|failure| Error::Fill { store: store.name().to_owned(), reason: failure.0 })
+    }
+
+    /// Divides the numbers of all keys into transactions that need no two-phase commit.
+    fn fill_batches(self) -> Vec<Vec<u32>> {
+        let mut partitions = vec![Vec::new(); PARTITIONS as usize];
+        for index in 0..self.keys {
+            partitions[partition_of(key(index).as_bytes(), PARTITIONS).0 as usize].push(index);
+        }
+        let size = (MAX_BATCH_BYTES / self.value_bytes.max(1)).clamp(1, MAX_BATCH_KEYS);
+        let (mut batches, mut random) = (Vec::new(), rand::rng());
+        for mut indexes in partitions {
+            indexes.shuffle(&mut random);
+            batches.extend(indexes.chunks(size).map(<[u32]>::to_vec));
+        }
+        batches.shuffle(&mut random);
+        batches
     }
 
     /// Runs one round on a filled store.
@@ -162,7 +188,7 @@ impl Worker {
                 self.client.lock_and_unlock(&name).await
             }
             Operation::Txn => {
-                let is_committed = self.client.put_both(&two_keys(keys), &self.value, None).await?;
+                let is_committed = self.client.put_all(&two_keys(keys), &self.value, None).await?;
                 if is_committed { Ok(()) } else { Err(Failure("a transaction without conditions failed".to_owned())) }
             }
             Operation::Update => self.update(&two_keys(CONTENDED_KEYS)).await,
@@ -173,12 +199,25 @@ impl Worker {
     async fn update(&self, keys: &[String; 2]) -> Result<(), Failure> {
         while Instant::now() < self.period.end {
             let versions = self.client.read_both(keys).await?;
-            if self.client.put_both(keys, &self.value, Some(versions)).await? {
+            if self.client.put_all(keys, &self.value, Some(versions)).await? {
                 break;
             }
         }
         Ok(())
     }
+}
+
+/// Repeats a failed transaction, because a store rejects writes while its disk is behind.
+async fn put_patiently(client: &Client, keys: &[String], value: &Bytes) -> Result<(), Failure> {
+    let (deadline, mut failure) = (Instant::now() + RESPONSE_TIMEOUT, no_response());
+    while Instant::now() < deadline
+        && let Ok(result) = timeout_at(deadline, client.put_all(keys, value, None)).await
+    {
+        let Err(error) = result else { return Ok(()) };
+        failure = error;
+        sleep(ERROR_PAUSE).await;
+    }
+    Err(failure)
 }
 
 fn no_response() -> Failure {
@@ -208,6 +247,19 @@ mod tests {
             let mut keys = two_keys(2);
             keys.sort();
             assert_eq!(keys, [key(0), key(1)]);
+        }
+    }
+
+    #[test]
+    fn the_fill_has_each_key_once_and_stays_within_the_limits_of_a_transaction() {
+        for (value_bytes, most_keys) in [(0, 128), (256, 128), (64 << 10, 4), (256 << 10, 1)] {
+            let load =
+                Load { clients: 1, keys: 20_000, value_bytes, warm_up: Duration::ZERO, duration: Duration::ZERO };
+            let batches = load.fill_batches();
+            assert_eq!(batches.iter().map(Vec::len).max(), Some(most_keys));
+            let mut indexes = batches.concat();
+            indexes.sort_unstable();
+            assert!(indexes.into_iter().eq(0..load.keys));
         }
     }
 

@@ -39,6 +39,9 @@ struct Arguments {
     /// Don't measure etcd. Ratios are then relative to Annulus
     #[arg(long)]
     no_etcd: bool,
+    /// Pause each store while another one is measured. Otherwise a large store uses that time for its merges
+    #[arg(long)]
+    pause: bool,
     /// Operations to measure, separated by commas
     #[arg(long, value_name = "OPERATION,…", value_enum, value_delimiter = ',', default_values_t = Operation::ALL)]
     operations: Vec<Operation>,
@@ -106,10 +109,13 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     for store in &mut stores {
         report(&format!("Filling {}", store.name()));
         load.fill(store).await?;
+        if arguments.pause {
+            store.pause();
+        }
     }
     let mut comparisons = Vec::new();
     for &operation in &arguments.operations {
-        comparisons.push(alternate(load, operation, arguments.rounds, &mut stores).await?);
+        comparisons.push(alternate(load, operation, arguments, &mut stores).await?);
     }
     write!(io::stdout(), "{method}\n\n{}", table(&comparisons)).context("can't print the table")?;
     if let Some(path) = &arguments.chart {
@@ -146,12 +152,21 @@ async fn start_stores(arguments: &Arguments) -> Result<Vec<Store>> {
 }
 
 /// Measures one operation on all stores in turn. Each round starts with another store.
-async fn alternate(load: Load, operation: Operation, rounds: u32, stores: &mut [Store]) -> Result<Comparison> {
-    let mut samples = vec![Vec::new(); stores.len()];
+async fn alternate(
+    load: Load,
+    operation: Operation,
+    arguments: &Arguments,
+    stores: &mut [Store],
+) -> Result<Comparison> {
+    let (rounds, mut samples) = (arguments.rounds, vec![Vec::new(); stores.len()]);
     for round in 0..rounds as usize {
         for turn in 0..stores.len() {
             let index = (round + turn) % stores.len();
+            stores[index].resume().await;
             let sample = load.measure(&mut stores[index], operation).await?;
+            if arguments.pause {
+                stores[index].pause();
+            }
             let (title, store) = (operation.title(), stores[index].name());
             report(&format!("{title}, round {} of {rounds}, {store}: {}", round + 1, describe_sample(&sample)));
             samples[index].push(sample);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
@@ -25,6 +25,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the last backup of a round, after the load has ended.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
+/// After a pause, the members need this time to choose their leaders.
+const RESUME_TIME: Duration = Duration::from_secs(5);
 const LOG_TAIL_LINES: usize = 10;
 /// Both ranges are below the ephemeral ports, and below those of the tests' harness.
 const ETCD_PORTS: Range<u16> = 10_000..14_000;
@@ -52,6 +54,7 @@ pub struct Store {
     measured_pids: Vec<u32>,
     /// The binary that makes backups during each round.
     backup_binary: Option<PathBuf>,
+    is_paused: bool,
     // Fields are dropped in this order, so no process writes to the folder while it is removed.
     processes: Vec<Process>,
     folder: TempDir,
@@ -93,7 +96,9 @@ impl Store {
 
     /// Starts `annulus dev` like [`Self::start_annulus`]. The clients use its etcd API.
     pub async fn start_keyspace(binary: &Path) -> Result<Self, Error> {
-        Ok(Self { system: System::Etcd, ..Self::start_annulus("keyspace", binary).await? })
+        let mut store = Self::start_annulus("keyspace", binary).await?;
+        store.system = System::Etcd;
+        Ok(store)
     }
 
     /// Starts `annulus dev --tls`, and adds 10,000 access rules. The clients have a token.
@@ -112,7 +117,8 @@ impl Store {
 
     /// Starts `annulus dev` and one sidecar, which all clients use.
     pub async fn start_with_sidecar(binary: &Path) -> Result<Self, Error> {
-        let mut store = Self { system: System::Sidecar, ..Self::start_annulus("sidecar", binary).await? };
+        let mut store = Self::start_annulus("sidecar", binary).await?;
+        store.system = System::Sidecar;
         let mut command = Command::new(binary);
         command.args(["sidecar", "--listen", &store.address(SIDECAR_OFFSET), "--endpoint", &store.address(0)]);
         // After SIGTERM, the sidecar would try to release its locks in a store that has stopped.
@@ -125,7 +131,9 @@ impl Store {
 
     /// Starts `annulus dev`. Backups run during each round.
     pub async fn start_with_backups(binary: &Path) -> Result<Self, Error> {
-        Ok(Self { backup_binary: Some(binary.to_owned()), ..Self::start_annulus("backup", binary).await? })
+        let mut store = Self::start_annulus("backup", binary).await?;
+        store.backup_binary = Some(binary.to_owned());
+        Ok(store)
     }
 
     /// Starts `annulus dev`, and waits until its members are running.
@@ -149,6 +157,7 @@ impl Store {
             system,
             first_port,
             backup_binary: None,
+            is_paused: false,
             measured_pids: Vec::new(),
             processes: Vec::new(),
             folder: TempDir::with_prefix("annulus-compare-").map_err(Error::CreateFolder)?,
@@ -163,6 +172,27 @@ impl Store {
     /// Version that the binary reports, such as `3.5.35`.
     pub fn version(&self) -> &str {
         &self.version
+    }
+
+    /// Stops the members until [`Self::resume`].
+    pub fn pause(&mut self) {
+        self.is_paused = true;
+        self.send(Signal::STOP);
+    }
+
+    /// Lets the members continue, if they are paused.
+    pub async fn resume(&mut self) {
+        if std::mem::take(&mut self.is_paused) {
+            self.send(Signal::CONT);
+            sleep(RESUME_TIME).await;
+        }
+    }
+
+    fn send(&self, signal: Signal) {
+        for pid in self.measured_pids.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+            // The next round reports a member that has exited.
+            let _ = kill_process(pid, signal);
+        }
     }
 
     pub(crate) fn measured_pids(&self) -> &[u32] {
@@ -238,6 +268,15 @@ impl Store {
 
     fn log_path(&self) -> PathBuf {
         self.folder.path().join("log")
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // A paused member can't handle its stop signal.
+        if self.is_paused {
+            self.send(Signal::CONT);
+        }
     }
 }
 

@@ -80,10 +80,10 @@ impl Client {
         revisions.try_into().map_err(|_| Failure("a key is missing".to_owned()))
     }
 
-    /// Puts both keys in one transaction. Returns false if they don't have the `expected` revisions.
-    pub(crate) async fn put_both(
+    /// Puts the keys in one transaction. Returns false if the first two don't have the `expected` revisions.
+    pub(crate) async fn put_all(
         &self,
-        keys: &[String; 2],
+        keys: &[String],
         value: &Bytes,
         expected: Option<[u64; 2]>,
     ) -> Result<bool, Failure> {
