@@ -22,6 +22,8 @@ ROUNDS = 4
 LISTINGS = 1000
 # The rounds at half load last ten minutes in a store of this size.
 FULL_KEYS = 10_000_000
+# A larger store needs many minutes to insert all its runs.
+MAX_RESTED_KEYS = 1_000_000
 
 
 class Subject:
@@ -66,7 +68,7 @@ class Subject:
             self.samples["puts/s"].append(puts["per_second"])
             if written:
                 self.samples["bytes written for a put"].append((member.metric("lane_checkpoint_bytes") - written) / puts["count"])
-            self.samples["disk in % of the data"].append(100 * member.disk_bytes() / (self.keys * RECORD_BYTES))
+            self.sample_disk("disk in % of the data")
             self.samples["gets/s"].append(self.bench("get", 4)["per_second"])
             began = time.monotonic()
             self.store.send_all([("GET", "/v1/kv?prefix=bench/&limit=10", b"")] * LISTINGS)
@@ -78,6 +80,9 @@ class Subject:
         with self.running(*flags):
             self.samples["p99 µs at half load"].append(self.bench("put", seconds, *flags)["latency_us"]["p99"])
 
+    def sample_disk(self, figure: str) -> None:
+        self.samples[figure].append(100 * self.store.members[0].disk_bytes() / (self.keys * RECORD_BYTES))
+
     def mean(self, figure: str) -> float:
         return statistics.mean(self.samples[figure])
 
@@ -88,6 +93,9 @@ class Subject:
             member.kill()
             member.start()
             self.samples["ms from a kill to ready"].append(1000 * member.until_ready())
+            if self.keys <= MAX_RESTED_KEYS:
+                self.store.rest()
+                self.sample_disk("disk in % of the data, when idle")
 
 
 def compare(subjects: list[Subject]) -> None:

@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import time
@@ -63,6 +64,16 @@ class Measurements:
                     store = stores.enter_context(new_store(program, self.program, number=len(subjects)))
                     subjects.append(Subject(store, keys, build))
             compare(subjects)
+
+    def etcd(self) -> None:
+        """Puts and gets with 3,000,000 keys, compared with the etcd on the PATH. Needs Cargo."""
+        if not shutil.which("etcd"):
+            report("the part `etcd` is skipped, because etcd is not on the PATH")
+            return
+        keys = max(SMALL_KEYS, int(3_000_000 * self.total_bytes / (8 * GIB)))
+        command = ["cargo", "run", "--release", "--package", "annulus-compare", "--", os.path.abspath(self.program)]
+        command += ["--keys", str(keys), "--operations", "put,get", "--pause", "--rounds", "3", "--seconds", "30"]
+        subprocess.run(command, cwd=os.path.dirname(os.path.abspath(__file__)), check=True)
 
     def cold(self) -> None:
         """Gets and puts of 10,000,000 keys, with 256 MiB for each member and the kernel's cache of its files. Needs root and `cc`."""
