@@ -104,12 +104,23 @@ def compare(subjects: list[Subject]) -> None:
     for _ in range(ROUNDS):
         for subject in subjects:
             subject.full_load()
+    rates = small.mean("puts/s"), large.mean("puts/s")
+    report(subjects)
     seconds = max(10, 600 * large.keys // FULL_KEYS // ROUNDS)
     for _ in range(ROUNDS):
-        small.half_load(small.mean("puts/s") / 2, min(seconds, 20))
-        large.half_load(large.mean("puts/s") / 2, seconds)
+        small.half_load(rates[0] / 2, min(seconds, 20))
+        large.half_load(rates[1] / 2, seconds)
+    report(subjects)
     for subject in subjects:
         subject.restart()
+    report(subjects)
+
+
+def report(subjects: list[Subject]) -> None:
+    """Prints and removes the samples. Ratios are relative to the first store."""
+    for subject in subjects:
         for figure, samples in subject.samples.items():
-            ratio = subject.mean(figure) / small.mean(figure)
+            ratio = subject.mean(figure) / subjects[0].mean(figure)
             print(f"{subject.name}: {figure}: {subject.mean(figure):.0f}, {ratio:.2f} x, from {list(map(round, samples))}", flush=True)
+    for subject in subjects:
+        subject.samples.clear()
