@@ -105,19 +105,19 @@ def compare(subjects: list[Subject]) -> None:
         for subject in subjects:
             subject.full_load()
     rates = small.mean("puts/s"), large.mean("puts/s")
-    report(subjects)
+    report_and_clear(subjects)
     seconds = max(10, 600 * large.keys // FULL_KEYS // ROUNDS)
     for _ in range(ROUNDS):
         small.half_load(rates[0] / 2, min(seconds, 20))
         large.half_load(rates[1] / 2, seconds)
-    report(subjects)
+    report_and_clear(subjects)
     for subject in subjects:
         subject.restart()
-    report(subjects)
+    report_and_clear(subjects)
 
 
-def report(subjects: list[Subject]) -> None:
-    """Prints and removes the samples. Ratios are relative to the first store."""
+def report_and_clear(subjects: list[Subject]) -> None:
+    """Prints the mean of each figure, and its ratio to that of the first store."""
     for subject in subjects:
         for figure, samples in subject.samples.items():
             ratio = subject.mean(figure) / subjects[0].mean(figure)
