@@ -232,7 +232,10 @@ def repair(store: Store, moderate: tuple[str, ...]) -> None:
         busy = copy_rate(store, lost, 0.6 * size)
     with Load(store, moderate, "rest of the repair"):
         until("the repair ends", store.is_settled)
-    report(f"repair: {idle:.0f} MiB/s without load, {busy:.0f} MiB/s at full load, {busy / idle:.2f} x")
+    if min(idle, busy) <= 0:
+        report("repair: it has ended too soon for a rate; raise --gib")
+    else:
+        report(f"repair: {idle:.0f} MiB/s without load, {busy:.0f} MiB/s at full load, {busy / idle:.2f} x")
 
 
 def join(store: Store, moderate: tuple[str, ...]) -> None:
