@@ -106,7 +106,7 @@ impl Checkpointer {
             sequence: segment.sequence,
             ..self.metadata
         };
-        let Frozen { overlay, allowed } = frozen;
+        let Frozen { overlay, allowed, reads } = frozen;
         let (database, store, before) = (&self.database, &self.store, self.store.written_bytes());
         let (spare, had_runs) = (self.volume.spare(), self.has_runs());
         let commit = Commit {
@@ -119,6 +119,7 @@ impl Checkpointer {
             limits: &self.limits,
             spare,
             allowed,
+            reads,
         };
         self.metadata = commit.run(metadata).map_err(|source| Error::store("checkpoint", &store.path, source))?;
         let written_bytes = self.store.written_bytes() - before;

@@ -14,6 +14,8 @@ use super::tables::Tables;
 pub struct Frozen {
     pub(super) overlay: Arc<Overlay>,
     pub(super) allowed: Formats,
+    /// Number of the lane's reads while this overlay was active.
+    pub(super) reads: u64,
 }
 
 impl Frozen {

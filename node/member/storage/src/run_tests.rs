@@ -135,6 +135,20 @@ fn a_restart_reads_no_run_and_filters_save_the_reads_of_gets_and_listings() {
 }
 
 #[test]
+fn reads_slow_the_insertions_of_a_lane_without_writes() {
+    let mut large = Large::new(SUPPORTED);
+    (0..14).for_each(|_| _ = large.change(Some(VALUE_BYTES)));
+    let mut insert_after = |reads: usize| {
+        (0..reads).for_each(|_| assert!(large.has_key_in(b"", &key(1))));
+        let before = large.statistics().run_records;
+        checkpoint(&mut large.lane);
+        before - large.statistics().run_records
+    };
+    let (busy, idle) = (insert_after(5000), insert_after(0));
+    assert!(busy > 0 && idle > 4 * busy, "{busy} and {idle} records");
+}
+
+#[test]
 fn large_values_and_the_changes_that_replace_them_go_to_the_table() {
     let mut large = Large::new(SUPPORTED);
     for value_bytes in [Some(5000), None, Some(5000), Some(10)] {

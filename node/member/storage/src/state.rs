@@ -8,6 +8,7 @@
 //! At most one overlay is frozen. Reads use it until [`LaneState::checkpointed`] replaces it with redb's newer state in
 //! one step.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use annulus_core::fetch::{Attempts, Fetch};
@@ -38,12 +39,15 @@ pub struct LaneState {
     attempt: Attempt,
     /// Each is set from the format level at which a member can no longer be rolled back to a release without it.
     allowed: Formats,
+    /// Number of gets and ranges since the last freeze.
+    reads: Cell<u64>,
 }
 
 impl LaneState {
     pub(super) fn new(stored: Tables, store: &Arc<StoreFile>) -> Self {
         let (store, attempt) = (Arc::clone(store), Attempt::new(&store.pool, 0));
-        Self { active: Overlay::default(), frozen: None, allowed: stored.used, stored, store, attempt }
+        let (active, reads) = Default::default();
+        Self { active, frozen: None, allowed: stored.used, stored, store, attempt, reads }
     }
 
     /// Returns the queue of the reads that the runtime must run.
@@ -96,7 +100,7 @@ impl LaneState {
         self.frozen = Some(Arc::clone(&overlay));
         self.store.progress.reset();
         self.store.pauses.allow(false);
-        Some(Frozen { overlay, allowed: self.allowed })
+        Some(Frozen { overlay, allowed: self.allowed, reads: self.reads.take() })
     }
 
     /// Switches reads from the frozen overlay to the new checkpoint. Returns the overlay, because dropping a large one
@@ -109,7 +113,7 @@ impl LaneState {
         self.stored = checkpointed.tables;
         self.attempt.recent.take();
         checkpointed.replaced.into_iter().for_each(|offset| self.store.cache.remove(offset));
-        Frozen { overlay, allowed: self.allowed }
+        Frozen { overlay, allowed: self.allowed, reads: 0 }
     }
 
     fn frozen_view(&self, table: TableId, reads_disk: bool) -> Box<dyn View> {
@@ -122,6 +126,12 @@ impl LaneState {
             attempt: Attempt::new(&self.store.pool, VIEW_WINDOW),
             reads_disk,
         })
+    }
+
+    /// Counts a read, and returns the layers for it.
+    fn read(&self, table: TableId) -> Layers<'_> {
+        self.reads.update(|reads| reads + 1);
+        self.layers(table)
     }
 
     fn layers(&self, table: TableId) -> Layers<'_> {
@@ -152,7 +162,7 @@ impl Attempts for LaneState {
 
 impl State for LaneState {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.layers(table).get(key)
+        self.read(table).get(key)
     }
 
     fn read_ahead(&self, table: TableId, key: &[u8]) {
@@ -191,11 +201,11 @@ impl State for LaneState {
     }
 
     fn range(&self, table: TableId, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error> {
-        self.layers(table).range(from, to, visit)
+        self.read(table).range(from, to, visit)
     }
 
     fn sizes(&self, table: TableId, from: &[u8], to: &[u8], visit: Visit<'_, usize>) -> Result<(), Error> {
-        self.layers(table).sizes(from, to, visit)
+        self.read(table).sizes(from, to, visit)
     }
 
     fn clear(&mut self, table: TableId) {

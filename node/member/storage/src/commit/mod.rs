@@ -44,9 +44,11 @@ use crate::table_names::{EVIDENCE_PREFIX, table_name};
 use crate::tables::{Damages, Tables};
 use crate::volume::Spare;
 
-/// A checkpoint without new runs writes at most this much for insertions, minus a multiple of its own changes.
+/// A checkpoint without new runs writes at most this much for insertions. The lane's changes and reads lower that limit, because they
+/// need the same CPUs.
 const IDLE_BYTES: u64 = 32 << 20;
 const IDLE_CHANGES_FACTOR: u64 = 8;
+const IDLE_BYTES_PER_READ: u64 = 8 << 10;
 const MIN_IDLE_BYTES: u64 = 4 << 20;
 /// A checkpoint reads no further dead range once it has keys that take this much memory.
 const MAX_DEAD_BYTES: usize = 4 << 20;
@@ -65,6 +67,7 @@ pub(super) struct Commit<'a> {
     pub(super) limits: &'a RunLimits,
     pub(super) spare: Spare,
     pub(super) allowed: Formats,
+    pub(super) reads: u64,
 }
 
 impl<'a> Commit<'a> {
@@ -226,8 +229,10 @@ impl<'a> Commit<'a> {
     }
 
     fn max_merge_bytes(&self, new_records: usize) -> u64 {
-        let own_bytes = if self.run_percent() == 0 { 0 } else { IDLE_CHANGES_FACTOR * self.overlay.bytes() as u64 };
-        let idle_bytes = IDLE_BYTES.saturating_sub(own_bytes).max(MIN_IDLE_BYTES);
+        let load_bytes = IDLE_CHANGES_FACTOR * self.overlay.bytes() as u64 + IDLE_BYTES_PER_READ * self.reads;
+        // A disk that is short of space needs the insertions more.
+        let ceded_bytes = if self.run_percent() == 0 { 0 } else { load_bytes };
+        let idle_bytes = IDLE_BYTES.saturating_sub(ceded_bytes).max(MIN_IDLE_BYTES);
         self.spare.merge_bytes.min(if new_records > 0 { u64::MAX } else { idle_bytes })
     }
 }
