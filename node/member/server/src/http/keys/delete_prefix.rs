@@ -8,7 +8,7 @@ use annulus_api::activity::AuditAction;
 use annulus_api::key::KeysDeleted;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Fence, Item, Key, MAX_SCAN_KEYS, Outcome, Write};
-use annulus_http::{Problem, Response};
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::iter;
@@ -62,7 +62,7 @@ pub(crate) async fn handle<R: Router>(
     while let Some(result) = results.next().await {
         match result {
             Ok(existed) => deleted += u64::from(existed),
-            Err(problem) => failed = Some(problem),
+            Err(problem) => failed = Some(failed.filter(leaves_outcome_unknown).unwrap_or(problem)),
         }
     }
     match failed {
@@ -73,6 +73,11 @@ pub(crate) async fn handle<R: Router>(
             Ok(respond(&KeysDeleted { deleted, more }))
         }
     }
+}
+
+/// Another problem must not replace such a one, because it would report that nothing was changed.
+fn leaves_outcome_unknown(problem: &Problem) -> bool {
+    matches!(problem.kind(), Kind::OutcomeUnknown | Kind::Internal)
 }
 
 /// Deletes a key, and returns whether it existed.

@@ -86,6 +86,9 @@ fn a_partial_delete_reports_more() {
         let some = delete([Reply::Write(Outcome::Deleted), no_leader()]).await;
         assert_eq!(some.json(), json!({"deleted": 1, "more": true}));
         delete([no_leader(), no_leader()]).await.problem(503, "no-leader");
+        let unknown = || Reply::OutcomeUnknown(UnknownCause::NoReply);
+        delete([unknown(), no_leader()]).await.problem(504, "outcome-unknown");
+        delete([no_leader(), unknown()]).await.problem(504, "outcome-unknown");
     });
 }
 
