@@ -65,9 +65,11 @@ const GAUGES: [LaneMetric; 16] = [
         |lane| lane.stored_log_bytes.load(Ordering::Relaxed),
     ),
     ("lane_runs", "Sorted runs in the lane's database file", |lane| lane.runs.load(Ordering::Relaxed)),
-    ("lane_run_records", "Changes in sorted runs. The records that they replace still take disk space", |lane| {
-        lane.run_records.load(Ordering::Relaxed)
-    }),
+    (
+        "lane_run_records",
+        "Changes and filter parts in sorted runs. The records that they replace still take disk space",
+        |lane| lane.run_records.load(Ordering::Relaxed),
+    ),
 ];
 
 const COUNTERS: [LaneMetric; 7] = [
