@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, WAIT_LIMIT, list, merge, number, text};
 use crate::scenario::Scenario;
-use crate::wait::{ensure, until};
+use crate::wait::{ensure, try_until, until};
 
 /// Name of both the counter key and its lock.
 pub(crate) const COUNT: &str = "counter";
@@ -18,6 +18,8 @@ pub(crate) const TTL: Duration = Duration::from_secs(8);
 const IMAGE: &str = "annulus/load:dev";
 /// Timeout of a request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the log of one container.
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// The application's container.
 pub(crate) const CONTAINER: &str = "app";
 /// Name of the injected container.
@@ -148,12 +150,31 @@ impl<'a> Application<'a> {
 
     /// Waits until the lock has a holder with a token newer than `token`.
     pub(crate) async fn until_new_holder(&self, token: u64, time_limit: Duration) -> (String, u64) {
-        until("the lock has a new holder", time_limit, async || {
+        let found = try_until("the lock has a new holder", time_limit, async || {
             let (owner, now) = self.holder().await?;
             ensure(now > token, || format!("{owner} holds it with token {now}"))?;
             Ok((owner, now))
-        })
-        .await
+        });
+        match found.await {
+            Ok(holder) => holder,
+            Err(error) => panic!("{error}\n{}", self.describe().await),
+        }
+    }
+
+    /// Returns the state of each pod, and the last lines of its containers.
+    async fn describe(&self) -> String {
+        let (scenario, mut lines) = (self.scenario(), Vec::new());
+        for replica in self.replicas().await.unwrap_or_default() {
+            lines.push(format!("{replica:?}"));
+            for container in [CONTAINER, SIDECAR] {
+                let args = ["logs", &replica.name, "-c", container, "--tail=6", "--namespace", &scenario.namespace];
+                lines.push(match timeout(LOG_TIMEOUT, scenario.kubernetes.try_kubectl(&args, "")).await {
+                    Ok(log) => log.unwrap_or_else(|failed| failed.to_string()),
+                    Err(_) => format!("the node does not return the log of {container}"),
+                });
+            }
+        }
+        lines.join("\n")
     }
 
     /// Sends a GET to the ready members until one succeeds.
