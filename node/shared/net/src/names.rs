@@ -11,17 +11,18 @@
 //!
 //! # Invariants
 //!
-//! No address is cached. Each connection resolves the name again, because pods keep their names and change their
-//! addresses.
+//! Each connection resolves the name again, because pods keep their names and change their addresses. Earlier addresses are used only
+//! while no name server responds, as in RFC 8767. A lost node can take a member and the name servers with it, and clients then need new
+//! connections to the other members.
 
 use std::collections::HashMap;
 use std::future::Future;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper_util::client::legacy::connect::dns::Name;
 use tokio::net::TcpStream;
@@ -30,6 +31,10 @@ use tokio::time::timeout;
 
 /// Limit on concurrent lookups. Each has its own thread, because a hung disk can occupy Tokio's threads for blocking work.
 const MAX_LOOKUPS: usize = 128;
+/// After this time, a caller takes the earlier addresses of a name. It is a small part of the timeouts for connections.
+const LOOKUP_WAIT: Duration = Duration::from_millis(250);
+/// Limit on the hosts whose addresses are kept.
+const MAX_KNOWN_HOSTS: usize = 1024;
 
 /// The result of a lookup. Several callers get the same error, so it is text.
 type Found = Result<Vec<SocketAddr>, String>;
@@ -85,16 +90,51 @@ impl tower_service::Service<Name> for Resolver {
     }
 }
 
-/// Running lookups.
+/// The last addresses that a name server has returned for each host, and the time of that.
+#[derive(Default)]
+struct Known(Mutex<HashMap<String, (Instant, Vec<SocketAddr>)>>);
+
+impl Known {
+    fn get(&self, address: &str) -> Option<Vec<SocketAddr>> {
+        let (host, port) = address.rsplit_once(':')?;
+        let port = port.parse().ok()?;
+        let mut found = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(host)?.1.clone();
+        found.iter_mut().for_each(|address| address.set_port(port));
+        Some(found)
+    }
+
+    fn record(&self, address: &str, result: &io::Result<Vec<SocketAddr>>) {
+        let Some((host, _)) = address.rsplit_once(':') else { return };
+        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match result {
+            Ok(found) => drop(hosts.insert(host.to_owned(), (Instant::now(), found.clone()))),
+            Err(error) if is_temporary(error) => {}
+            Err(_) => drop(hosts.remove(host)),
+        }
+        if hosts.len() > MAX_KNOWN_HOSTS {
+            let oldest = hosts.iter().min_by_key(|(_, (at, _))| *at).map(|(host, _)| host.clone());
+            hosts.remove(&oldest.expect("the map is not empty"));
+        }
+    }
+}
+
+/// Whether the error is `EAI_AGAIN`. The standard library passes on only its text, which differs between glibc and musl.
+fn is_temporary(error: &io::Error) -> bool {
+    let text = error.to_string().to_lowercase();
+    text.contains("temporary failure") || text.contains("try again")
+}
+
+/// Running lookups, and the results of earlier ones.
 struct Names {
     running: Arc<Mutex<HashMap<String, watch::Receiver<Option<Found>>>>>,
+    known: Arc<Known>,
     permits: Arc<Semaphore>,
     look_up: Lookup,
 }
 
 impl Names {
     fn new(permits: usize, look_up: Lookup) -> Self {
-        Self { running: Arc::default(), permits: Arc::new(Semaphore::new(permits)), look_up }
+        Self { running: Arc::default(), known: Arc::default(), permits: Arc::new(Semaphore::new(permits)), look_up }
     }
 
     /// The addresses of a `host:port`. Can take as long as the system's resolver: the caller needs a timeout.
@@ -102,6 +142,18 @@ impl Names {
         if let Ok(address) = address.parse() {
             return Ok(vec![address]);
         }
+        let mut lookup = pin!(self.ask_name_servers(address));
+        match timeout(LOOKUP_WAIT, &mut lookup).await {
+            // If the name does not exist, the lookup has removed its earlier addresses.
+            Ok(found) => found.or_else(|error| self.known.get(address).ok_or(error)),
+            Err(_) => match self.known.get(address) {
+                Some(earlier) => Ok(earlier),
+                None => lookup.await,
+            },
+        }
+    }
+
+    async fn ask_name_servers(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         let mut lookup = loop {
             if let Some(lookup) = self.running(address) {
                 break lookup;
@@ -115,8 +167,11 @@ impl Names {
             running.insert(address.to_owned(), receiver.clone());
             drop(running);
             let (name, running, look_up) = (address.to_owned(), Arc::clone(&self.running), self.look_up);
+            let known = Arc::clone(&self.known);
             let started = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
-                let found = look_up(&name).map_err(|error| {
+                let found = look_up(&name);
+                known.record(&name, &found);
+                let found = found.map_err(|error| {
                     let (shown, error) = (name.strip_suffix(":0").unwrap_or(&name), error.to_string());
                     let reason = error.strip_prefix("failed to lookup address information: ").unwrap_or(&error);
                     format!("`{shown}` is not found: {reason}")
@@ -204,6 +259,40 @@ mod tests {
             assert!(one.is_ok() && other.is_ok());
             assert_eq!(LOOKUPS.load(Ordering::Relaxed), 1);
         });
+    }
+
+    #[test]
+    fn earlier_addresses_are_used_only_while_no_name_server_responds() {
+        // The port selects the behaviour of the name servers.
+        let failing: Lookup = |address| match address.rsplit_once(':').unwrap().1 {
+            "1" => Ok(vec![SocketAddr::from(([10, 0, 0, 7], 1))]),
+            "2" => Err(io::Error::other("failed to lookup address information: Temporary failure in name resolution")),
+            "3" => Err(io::Error::other("failed to lookup address information: Try again")),
+            "4" => {
+                std::thread::sleep(TIMEOUT);
+                Err(io::Error::other("Try again"))
+            }
+            _ => Err(io::Error::other("failed to lookup address information: Name or service not known")),
+        };
+        block_on(async {
+            let names = Names::new(4, failing);
+            assert!(names.resolve("pod:2").await.is_err());
+            for port in 1..=4 {
+                let found = timeout(TIMEOUT / 2, names.resolve(&format!("pod:{port}"))).await.unwrap().unwrap();
+                assert_eq!(found, [SocketAddr::from(([10, 0, 0, 7], port))]);
+            }
+            assert!(timeout(2 * LOOKUP_WAIT, names.resolve("other:4")).await.is_err(), "a new name has to wait");
+            assert!(names.ask_name_servers("pod:5").await.is_err());
+            assert!(names.resolve("pod:2").await.is_err(), "a name that does not exist is forgotten");
+        });
+    }
+
+    #[test]
+    fn the_number_of_known_hosts_is_limited() {
+        let known = Known::default();
+        (0..2 * MAX_KNOWN_HOSTS).for_each(|number| known.record(&format!("pod-{number}:1"), &Ok(Vec::new())));
+        assert_eq!(known.0.lock().unwrap().len(), MAX_KNOWN_HOSTS);
+        assert!(known.get("pod-0:1").is_none());
     }
 
     #[test]
