@@ -144,7 +144,7 @@ fn reads_slow_the_insertions_of_a_lane_without_writes() {
         checkpoint(&mut large.lane);
         before - large.statistics().run_records
     };
-    let (busy, idle) = (insert_after(5000), insert_after(0));
+    let (busy, idle) = (insert_after(15_000), insert_after(1000));
     assert!(busy > 0 && idle > 4 * busy, "{busy} and {idle} records");
 }
 

@@ -48,7 +48,7 @@ use crate::volume::Spare;
 /// need the same CPUs.
 const IDLE_BYTES: u64 = 32 << 20;
 const IDLE_CHANGES_FACTOR: u64 = 8;
-const IDLE_BYTES_PER_READ: u64 = 8 << 10;
+const IDLE_BYTES_PER_READ: u64 = 2 << 10;
 const MIN_IDLE_BYTES: u64 = 4 << 20;
 /// A checkpoint reads no further dead range once it has keys that take this much memory.
 const MAX_DEAD_BYTES: usize = 4 << 20;
