@@ -130,11 +130,18 @@ struct Names {
     known: Arc<Known>,
     permits: Arc<Semaphore>,
     look_up: Lookup,
+    wait: Duration,
 }
 
 impl Names {
     fn new(permits: usize, look_up: Lookup) -> Self {
-        Self { running: Arc::default(), known: Arc::default(), permits: Arc::new(Semaphore::new(permits)), look_up }
+        Self {
+            running: Arc::default(),
+            known: Arc::default(),
+            permits: Arc::new(Semaphore::new(permits)),
+            look_up,
+            wait: LOOKUP_WAIT,
+        }
     }
 
     /// The addresses of a `host:port`. Can take as long as the system's resolver: the caller needs a timeout.
@@ -143,7 +150,7 @@ impl Names {
             return Ok(vec![address]);
         }
         let mut lookup = pin!(self.ask_name_servers(address));
-        match timeout(LOOKUP_WAIT, &mut lookup).await {
+        match timeout(self.wait, &mut lookup).await {
             // If the name does not exist, the lookup has removed its earlier addresses.
             Ok(found) => found.or_else(|error| self.known.get(address).ok_or(error)),
             Err(_) => match self.known.get(address) {
@@ -222,7 +229,7 @@ mod tests {
             Ok(vec![SocketAddr::from(([10, 0, 0, u8::try_from(number).unwrap()], 1))])
         };
         block_on(async {
-            let names = Names::new(1, moving);
+            let names = Names { wait: TIMEOUT, ..Names::new(1, moving) };
             for expected in ["10.0.0.0:1", "10.0.0.1:1", "10.0.0.2:1"] {
                 assert_eq!(names.resolve("pod:1").await.unwrap(), [expected.parse().unwrap()]);
             }
