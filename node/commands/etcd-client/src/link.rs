@@ -80,7 +80,12 @@ pub(crate) struct Readiness {
 impl Link {
     pub(crate) async fn open(address: &Authority, tls: Option<&Connector>, pings: Pings) -> Result<Self, Failure> {
         let opening = async {
-            let stream = names::connect(address.as_str(), pings.timeout).await.map_err(|error| error.to_string())?;
+            // Calls don't name their store, so only TLS notices that an earlier address now belongs to another one.
+            let stream = match tls {
+                Some(_) => names::connect_or_earlier(address.as_str()).await,
+                None => names::connect(address.as_str(), pings.timeout).await,
+            };
+            let stream = stream.map_err(|error| error.to_string())?;
             stream.set_nodelay(true).map_err(|error| error.to_string())?;
             let Some(tls) = tls else { return handshake(stream, pings).await };
             let stream = tls.connect(address.host(), stream).await.map_err(|error| {

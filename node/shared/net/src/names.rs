@@ -11,9 +11,13 @@
 //!
 //! # Invariants
 //!
-//! Each connection resolves the name again, because pods keep their names and change their addresses. Earlier addresses are used only
-//! while no name server responds, as in RFC 8767. A lost node can take a member and the name servers with it, and clients then need new
-//! connections to the other members.
+//! Each connection resolves the name again, because pods keep their names and change their addresses.
+//!
+//! # Why some callers get earlier addresses
+//!
+//! A lost node can take a member and the name servers with it, and clients then need new connections to the other members. So [`Resolver`]
+//! and [`connect_or_earlier`] use the last known addresses if a lookup is slow or fails temporarily. These have no maximum age, because a
+//! client may have resolved its endpoint only at its start. The caller must notice if it has reached another store.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -31,7 +35,7 @@ use tokio::time::timeout;
 
 /// Limit on concurrent lookups. Each has its own thread, because a hung disk can occupy Tokio's threads for blocking work.
 const MAX_LOOKUPS: usize = 128;
-/// After this time, a caller takes the earlier addresses of a name. It is a small part of the timeouts for connections.
+/// Once a lookup has run for this time, a caller takes the earlier addresses of a name. It is a small part of the timeouts for connections.
 const LOOKUP_WAIT: Duration = Duration::from_millis(250);
 /// Limit on the hosts whose addresses are kept.
 const MAX_KNOWN_HOSTS: usize = 1024;
@@ -53,6 +57,11 @@ pub async fn connect(address: &str, within: Duration) -> io::Result<TcpStream> {
     };
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection to {address} within {within:?}"));
     timeout(within, connecting).await.map_err(late)?
+}
+
+/// Like [`connect`], but uses the last known addresses if the lookup is slow or fails temporarily. The caller needs a timeout.
+pub async fn connect_or_earlier(address: &str) -> io::Result<TcpStream> {
+    TcpStream::connect(&NAMES.resolve_or_earlier(address).await?[..]).await
 }
 
 /// The current addresses of a `host:port`.
@@ -81,7 +90,7 @@ impl tower_service::Service<Name> for Resolver {
         let within = self.within;
         Box::pin(async move {
             // The connector replaces the port.
-            let found = timeout(within, NAMES.resolve(&format!("{name}:0"))).await.map_err(|_| {
+            let found = timeout(within, NAMES.resolve_or_earlier(&format!("{name}:0"))).await.map_err(|_| {
                 let reason = format!("no name server returned the address of `{name}` within {within:?}");
                 io::Error::new(io::ErrorKind::TimedOut, reason)
             })?;
@@ -90,7 +99,7 @@ impl tower_service::Service<Name> for Resolver {
     }
 }
 
-/// The last addresses that a name server has returned for each host, and the time of that.
+/// The last addresses that a name server has returned for each host, and the time of the response.
 #[derive(Default)]
 struct Known(Mutex<HashMap<String, (Instant, Vec<SocketAddr>)>>);
 
@@ -118,15 +127,21 @@ impl Known {
     }
 }
 
-/// Whether the error is `EAI_AGAIN`. The standard library passes on only its text, which differs between glibc and musl.
+/// Whether the error is `EAI_SYSTEM` or `EAI_AGAIN`. The second has only a text, which differs between glibc and musl.
 fn is_temporary(error: &io::Error) -> bool {
     let text = error.to_string().to_lowercase();
-    text.contains("temporary failure") || text.contains("try again")
+    error.raw_os_error().is_some() || text.contains("temporary") || text.contains("try again")
+}
+
+#[derive(Clone)]
+struct Running {
+    began: Instant,
+    found: watch::Receiver<Option<Found>>,
 }
 
 /// Running lookups, and the results of earlier ones.
 struct Names {
-    running: Arc<Mutex<HashMap<String, watch::Receiver<Option<Found>>>>>,
+    running: Arc<Mutex<HashMap<String, Running>>>,
     known: Arc<Known>,
     permits: Arc<Semaphore>,
     look_up: Lookup,
@@ -144,13 +159,11 @@ impl Names {
         }
     }
 
-    /// The addresses of a `host:port`. Can take as long as the system's resolver: the caller needs a timeout.
-    async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(address) = address.parse() {
-            return Ok(vec![address]);
-        }
-        let mut lookup = pin!(self.ask_name_servers(address));
-        match timeout(self.wait, &mut lookup).await {
+    /// Like [`Self::resolve`], but returns the earlier addresses if the lookup is slow or fails temporarily.
+    async fn resolve_or_earlier(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        let waited = self.running(address).map(|running| running.began.elapsed()).unwrap_or_default();
+        let mut lookup = pin!(self.resolve(address));
+        match timeout(self.wait.saturating_sub(waited), &mut lookup).await {
             // If the name does not exist, the lookup has removed its earlier addresses.
             Ok(found) => found.or_else(|error| self.known.get(address).ok_or(error)),
             Err(_) => match self.known.get(address) {
@@ -160,10 +173,14 @@ impl Names {
         }
     }
 
-    async fn ask_name_servers(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+    /// The addresses of a `host:port`. Can take as long as the system's resolver: the caller needs a timeout.
+    async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(address) = address.parse() {
+            return Ok(vec![address]);
+        }
         let mut lookup = loop {
-            if let Some(lookup) = self.running(address) {
-                break lookup;
+            if let Some(running) = self.running(address) {
+                break running.found;
             }
             let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(io::Error::other)?;
             let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
@@ -171,7 +188,7 @@ impl Names {
                 continue;
             }
             let (sender, receiver) = watch::channel(None);
-            running.insert(address.to_owned(), receiver.clone());
+            running.insert(address.to_owned(), Running { began: Instant::now(), found: receiver.clone() });
             drop(running);
             let (name, running, look_up) = (address.to_owned(), Arc::clone(&self.running), self.look_up);
             let known = Arc::clone(&self.known);
@@ -199,7 +216,7 @@ impl Names {
         found.map_err(io::Error::other)
     }
 
-    fn running(&self, address: &str) -> Option<watch::Receiver<Option<Found>>> {
+    fn running(&self, address: &str) -> Option<Running> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned()
     }
 }
@@ -231,7 +248,7 @@ mod tests {
         block_on(async {
             let names = Names { wait: TIMEOUT, ..Names::new(1, moving) };
             for expected in ["10.0.0.0:1", "10.0.0.1:1", "10.0.0.2:1"] {
-                assert_eq!(names.resolve("pod:1").await.unwrap(), [expected.parse().unwrap()]);
+                assert_eq!(names.resolve_or_earlier("pod:1").await.unwrap(), [expected.parse().unwrap()]);
             }
             assert_eq!(names.resolve("10.9.9.9:1").await.unwrap(), ["10.9.9.9:1".parse().unwrap()]);
             assert_eq!(LOOKUPS.load(Ordering::Relaxed), 3, "an address needs no lookup");
@@ -269,28 +286,39 @@ mod tests {
     }
 
     #[test]
-    fn earlier_addresses_are_used_only_while_no_name_server_responds() {
-        // The port selects the behaviour of the name servers.
+    fn earlier_addresses_outlast_temporary_failures_but_not_a_missing_name() {
+        // The port selects the result.
         let failing: Lookup = |address| match address.rsplit_once(':').unwrap().1 {
             "1" => Ok(vec![SocketAddr::from(([10, 0, 0, 7], 1))]),
             "2" => Err(io::Error::other("failed to lookup address information: Temporary failure in name resolution")),
             "3" => Err(io::Error::other("failed to lookup address information: Try again")),
-            "4" => {
-                std::thread::sleep(TIMEOUT);
-                Err(io::Error::other("Try again"))
-            }
+            "4" => Err(io::Error::from_raw_os_error(24)),
             _ => Err(io::Error::other("failed to lookup address information: Name or service not known")),
         };
         block_on(async {
-            let names = Names::new(4, failing);
-            assert!(names.resolve("pod:2").await.is_err());
+            let names = Names { wait: TIMEOUT, ..Names::new(1, failing) };
+            assert!(names.resolve_or_earlier("pod:2").await.is_err());
             for port in 1..=4 {
-                let found = timeout(TIMEOUT / 2, names.resolve(&format!("pod:{port}"))).await.unwrap().unwrap();
+                let found = names.resolve_or_earlier(&format!("pod:{port}")).await.unwrap();
                 assert_eq!(found, [SocketAddr::from(([10, 0, 0, 7], port))]);
             }
-            assert!(timeout(2 * LOOKUP_WAIT, names.resolve("other:4")).await.is_err(), "a new name has to wait");
-            assert!(names.ask_name_servers("pod:5").await.is_err());
-            assert!(names.resolve("pod:2").await.is_err(), "a name that does not exist is forgotten");
+            assert!(names.resolve("pod:2").await.is_err());
+            assert!(names.resolve_or_earlier("pod:5").await.is_err());
+            assert!(names.resolve_or_earlier("pod:2").await.is_err(), "the name is forgotten");
+        });
+    }
+
+    #[test]
+    fn only_the_first_callers_wait_for_a_hanging_lookup_of_a_known_name() {
+        static GATE: Mutex<()> = Mutex::new(());
+        let hanging: Lookup = |_| GATE.lock().map(|_| Vec::new()).map_err(|_| io::Error::other("the test has failed"));
+        let _closed = GATE.lock().unwrap();
+        block_on(async {
+            let (names, earlier) = (Names::new(2, hanging), vec![SocketAddr::from(([10, 0, 0, 7], 1))]);
+            names.known.record("pod:1", &Ok(earlier.clone()));
+            assert_eq!(names.resolve_or_earlier("pod:1").await.unwrap(), earlier);
+            assert_eq!(timeout(SOON, names.resolve_or_earlier("pod:1")).await.unwrap().unwrap(), earlier);
+            assert!(timeout(2 * LOOKUP_WAIT, names.resolve_or_earlier("new:1")).await.is_err());
         });
     }
 
