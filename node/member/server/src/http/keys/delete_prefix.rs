@@ -20,6 +20,7 @@ use crate::http::admission::audited::Audited;
 use crate::http::admission::visit::{Access, Visit};
 use crate::http::locks::fence::{self, Claim};
 use crate::http::protocol::deadline::time_left;
+use crate::http::protocol::failure::partition_problem;
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::json::respond;
 use crate::http::protocol::query;
@@ -62,11 +63,12 @@ pub(crate) async fn handle<R: Router>(
     while let Some(result) = results.next().await {
         match result {
             Ok(existed) => deleted += u64::from(existed),
+            // A later problem must not report that nothing was changed.
             Err(problem) => failed = Some(failed.filter(leaves_outcome_unknown).unwrap_or(problem)),
         }
     }
     match failed {
-        // Problems such as `no-leader` mean that nothing was changed. If that is wrong, the next request returns the problem.
+        // Problems such as `no-leader` mean that nothing was changed. So after a deletion, only the next request returns them.
         Some(problem) if deleted == 0 => Err(problem),
         failed => {
             let more = more || failed.is_some();
@@ -75,7 +77,7 @@ pub(crate) async fn handle<R: Router>(
     }
 }
 
-/// Another problem must not replace such a one, because it would report that nothing was changed.
+/// Whether the key may have been deleted.
 fn leaves_outcome_unknown(problem: &Problem) -> bool {
     matches!(problem.kind(), Kind::OutcomeUnknown | Kind::Internal)
 }
@@ -98,6 +100,7 @@ async fn delete<R: Router>(
     match reply {
         Reply::Write(Outcome::Deleted) => Ok(true),
         Reply::Write(Outcome::NotFound) => Ok(false),
+        Reply::OutcomeUnknown(_) => Err(partition_problem(&reply, "key", "repeat the request")),
         reply => Err(fence::problem_of(&reply, fence.as_ref()).unwrap_or_else(|| kv::refused(&reply))),
     }
 }
