@@ -43,6 +43,7 @@
 //! - The nodes need `annulus/node:dev`, `annulus/node:dev2`, `annulus/operator:dev` and `annulus/load:dev`. Build them
 //!   with `charts/images`, `TAG=dev2 charts/images` and `charts/images load`. Load them with `kind load image-archive
 //!   target/images/NAME.tar`.
+//! - The name servers should run on the control plane, because the tests stop other nodes.
 //! - [`faults`] needs at least three schedulable nodes. On clusters other than kind, `ANNULUS_E2E_NODES` must name a
 //!   program that injects the faults. It is called with these arguments:
 //!

@@ -67,7 +67,7 @@ const GAUGES: [LaneMetric; 16] = [
     ("lane_runs", "Sorted runs in the lane's database file", |lane| lane.runs.load(Ordering::Relaxed)),
     (
         "lane_run_records",
-        "Changes and filter parts in sorted runs. The records that they replace still take disk space",
+        "Records of sorted runs: changes, and a few for filters. The records that the changes replace still take disk space",
         |lane| lane.run_records.load(Ordering::Relaxed),
     ),
 ];

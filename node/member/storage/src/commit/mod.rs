@@ -48,6 +48,7 @@ use crate::volume::Spare;
 /// need the same CPUs.
 const IDLE_BYTES: u64 = 32 << 20;
 const IDLE_CHANGES_FACTOR: u64 = 8;
+/// With the default age of an overlay, the limit is lowest from about 3,000 reads per second.
 const IDLE_BYTES_PER_READ: u64 = 2 << 10;
 const MIN_IDLE_BYTES: u64 = 4 << 20;
 /// A checkpoint reads no further dead range once it has keys that take this much memory.
