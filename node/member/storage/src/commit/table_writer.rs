@@ -20,8 +20,8 @@ use crate::store_file::Damage;
 const MAX_SEARCH_PAUSE: usize = 64;
 /// Fewer new pieces are inserted one by one. A cursor also rewrites the page of their neighbour, which can have 64 KiB.
 const MIN_ADJACENT_PIECES: usize = 32;
-/// Number of pieces between two reports of the progress.
-const STEP_PIECES: usize = 256;
+/// Number of pieces for one cursor, and between two reports of the progress. The cursor copies them, and more would not stay in the CPU's cache.
+const STEP_PIECES: usize = 64;
 
 pub(super) type Tree<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 type Changes<'a> = std::slice::Iter<'a, Change<'a>>;
