@@ -157,16 +157,21 @@ class Measurements:
 
     def listing(self) -> None:
         """CPU time of all members for a page of 10 keys out of 100,000, without that of an idle store."""
-        for build, program in self.builds.items():
-            for partitions in (128, 4096):
+        requests = {
+            "get": "/v1/kv/users/{:04}/0",
+            "listing of all keys": "/v1/kv?prefix=users/&limit=10",
+            "listing of a prefix with 10 keys": "/v1/kv?prefix=users/{:04}/&limit=10",
+            "the same without its last slash": "/v1/kv?prefix=users/{:04}&limit=10",
+        }
+        for partitions in (128, 4096):
+            for build, program in self.builds.items():
                 with new_store(program, self.program, partitions) as store:
-                    store.send_all(transactions(range(100_000), partitions=partitions))
+                    store.send_all(transactions(range(100_000), lambda number: f"users/{number // 10:04}/{number % 10}", partitions))
                     if program == self.program:
                         store.run("check")
                     store.rest()
-                    for keys, prefix in (("all", "bench/"), ("10", "bench/00000000500")):
-                        cpu_ms = listing_cpu_seconds(store, prefix) * 1000
-                        report(f"listing of a prefix with {keys} keys, {partitions} partitions, {build}: {cpu_ms:.2f} ms")
+                    for name, path in requests.items():
+                        report(f"{name}, {partitions} partitions, {build}: {read_cpu_seconds(store, path) * 1000:.2f} ms")
 
 
 class Load:
@@ -257,7 +262,9 @@ def catch_up(store: Store, follower: Member) -> float:
     return time.monotonic() - began
 
 
-def listing_cpu_seconds(store: Store, prefix: str) -> float:
+def read_cpu_seconds(store: Store, path: str) -> float:
+    """Each request has another user's number in the path."""
+
     def cpu_of(work: Callable[[], object]) -> tuple[float, float]:
         before, began = (sum(member.cpu_seconds() for member in store.members), time.monotonic())
         work()
@@ -265,7 +272,7 @@ def listing_cpu_seconds(store: Store, prefix: str) -> float:
 
     count = 2000
     idle, idle_seconds = cpu_of(lambda: time.sleep(5))
-    busy, seconds = cpu_of(lambda: store.send_all([("GET", f"/v1/kv?prefix={prefix}&limit=10", b"")] * count))
+    busy, seconds = cpu_of(lambda: store.send_all(("GET", path.format(at * 7919 % 10_000), b"") for at in range(count)))
     return (busy - idle * seconds / idle_seconds) / count
 
 

@@ -35,6 +35,7 @@ use super::commit::{Commit, Schedule, fetched};
 use super::disk::Disk;
 use super::error::{Error, Result};
 use super::options::RunLimits;
+use super::overlay::Overlay;
 use super::store::Metadata;
 use super::store_file::{PacingBypass, Release, Released, StoreFile};
 use super::tables::{Damages, Tables};
@@ -140,8 +141,10 @@ impl Checkpointer {
             CHECKPOINTS_TO_FREE
         };
         let run_records = self.tables.statistics.run_records;
-        self.tables =
+        let next =
             self.tables.open_next(&self.database, &self.store, &mut self.damages, self.metadata.used, &self.limits)?;
+        self.pass_prefix_filters(&next, &overlay);
+        self.tables = next;
         // Otherwise the next requests would have to read the new filters.
         fetched(&self.store, |attempt| self.tables.with_runs().for_each(|stored| stored.runs.load_filters(attempt)));
         let follow_up = match self.recent {
@@ -152,6 +155,20 @@ impl Checkpointer {
         };
         let (tables, replaced) = (self.tables.clone(), std::mem::take(&mut *self.store.checkpoint_reads()).replaced);
         Ok(Checkpointed { tables, replaced, segment, number: metadata.checkpoint, follow_up })
+    }
+
+    /// Adds the overlay's keys to the filters of the last checkpoint, and passes these to the next one.
+    fn pass_prefix_filters(&self, next: &Tables, overlay: &Overlay) {
+        for stored in next.all().filter(|stored| !overlay.is_cleared(stored.table)) {
+            let Some(filter) = self.tables.get(stored.table).and_then(|earlier| earlier.prefixes.get()) else {
+                continue;
+            };
+            let changes = overlay.tables.get(&stored.table).into_iter().flat_map(|changes| &changes.records);
+            let keys = changes.filter(|(_, value)| value.is_some()).map(|(key, _)| &key.bytes()[..]);
+            if filter.add_puts(&self.store.cache, keys, stored.records()) {
+                stored.prefixes.get_or_init(|| Arc::clone(filter));
+            }
+        }
     }
 
     fn has_runs(&self) -> bool {

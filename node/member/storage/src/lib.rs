@@ -51,6 +51,9 @@ mod overlay_key;
 mod page;
 mod page_cache;
 mod pieces;
+mod prefix_filter;
+#[cfg(test)]
+mod prefix_filter_tests;
 mod read_pool;
 mod recent_records;
 #[cfg(test)]

@@ -54,6 +54,8 @@ pub(super) struct Settings {
     /// Total size of the disk.
     pub(super) size: Option<u64>,
     pub(super) syncs_fail: bool,
+    /// Whether files report that their reads have not reached the device.
+    pub(super) is_warm: bool,
     /// After this number of writes and syncs, all further ones fail.
     pub(super) steps_left: Option<usize>,
 }
@@ -211,6 +213,10 @@ impl MemoryFile {
 }
 
 impl DiskFile for MemoryFile {
+    fn is_cold(&self) -> bool {
+        !lock(&self.settings).is_warm
+    }
+
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         lock(&self.settings).reads += 1;
         let failing_reads = lock(&self.settings).failing_reads;

@@ -212,6 +212,8 @@ pub(super) struct Layers<'a> {
     attempt: &'a Attempt,
     /// Whether [`Layers::range`] reads stored pages from the disk even if they are cached.
     pub(super) reads_disk: bool,
+    /// Whether `stored` is the lane's current checkpoint. A filter of prefixes could hide keys of an older one.
+    pub(super) is_current: bool,
 }
 
 impl<'a> Layers<'a> {
@@ -226,7 +228,7 @@ impl<'a> Layers<'a> {
         let (newer, older) = if planted(Bug::OverlayMergedInWrongOrder) { (older, newer) } else { (newer, older) };
         let older = older.filter(|_| !newer.is_some_and(|changes| changes.cleared));
         let cleared = [newer, older].into_iter().flatten().any(|changes| changes.cleared);
-        Self { newer, older, stored: stored.filter(|_| !cleared), attempt, reads_disk: false }
+        Self { newer, older, stored: stored.filter(|_| !cleared), attempt, reads_disk: false, is_current: false }
     }
 
     pub(super) fn without_newer(self) -> Self {
@@ -258,6 +260,7 @@ impl<'a> Layers<'a> {
     pub(super) fn range(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error> {
         let read = |stored: &StoredTable, merge: Visit<'_>| match to {
             None if self.reads_disk => stored.range_on_disk(from, merge),
+            Some(to) if self.is_current => stored.filtered_range(self.attempt, from, to, merge),
             _ => stored.range(self.attempt, from, to, merge),
         };
         self.merge(from, to, |value| &value[..], read, visit)

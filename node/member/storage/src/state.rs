@@ -135,12 +135,14 @@ impl LaneState {
     }
 
     fn layers(&self, table: TableId) -> Layers<'_> {
-        Layers::new(
+        let mut layers = Layers::new(
             self.active.tables.get(&table),
             self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&table)),
             self.stored.get(table).map(AsRef::as_ref),
             &self.attempt,
-        )
+        );
+        layers.is_current = true;
+        layers
     }
 }
 

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use annulus_core::state::{Error as StateError, TableId, Visit};
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::attempt::Attempt;
 use super::cached_tree::{CachedTree, Stop};
 use super::pieces::{Head, NEXT_ID_KEY, is_reserved};
+use super::prefix_filter::{MAX_RECORDS, PrefixFilter};
 use super::runs::{Pages, Run, Runs, TOMBSTONE};
 use super::seal::unseal;
 use super::table_names::{run_name, table_name};
@@ -27,6 +28,7 @@ pub(super) struct StoredTable {
     pub(super) table: TableId,
     pub(super) tree: Arc<CachedTree>,
     pub(super) runs: Runs,
+    pub(super) prefixes: OnceLock<Arc<PrefixFilter>>,
 }
 
 impl fmt::Debug for StoredTable {
@@ -44,6 +46,11 @@ impl StoredTable {
     /// Returns the names of its trees.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
         self.runs.list.iter().map(|run| run_name(self.table, run.span)).chain([table_name(self.table)])
+    }
+
+    /// Returns the number of records in all its trees.
+    pub(super) fn records(&self) -> usize {
+        self.tree.records + self.runs.list.iter().map(|run| run.tree.records).sum::<usize>()
     }
 
     /// The record under a key.
@@ -99,6 +106,28 @@ impl StoredTable {
             if window > 0 && attempt.has_room() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         result
+    }
+
+    /// Like [`Self::range`], with the table's filter of prefixes. Call it only for the lane's current checkpoint.
+    pub(super) fn filtered_range(&self, attempt: &Attempt, from: &[u8], to: &[u8], visit: Visit<'_>) -> Read<()> {
+        if self.prefixes.get().is_some_and(|filter| filter.rules_out(from..to)) {
+            return self.checked(|| Ok(()));
+        }
+        let mut is_empty = true;
+        self.range(attempt, from, Some(to), &mut |key, value| {
+            is_empty = false;
+            visit(key, value)
+        })?;
+        let store = &self.tree.store;
+        if is_empty && PrefixFilter::is_useful_for(from..to) && self.records() <= MAX_RECORDS && !store.is_cold() {
+            self.prefixes.get_or_init(Arc::default).step(&store.cache, |from, visit| {
+                // This attempt is dropped, so its missing pages are not fetched.
+                let attempt = Attempt::new(&store.pool, 0);
+                attempt.begin(None);
+                self.stored_range(&attempt, from, None, visit)
+            });
+        }
+        self.checked(|| Ok(()))
     }
 
     /// Visits the sizes of the records with `from <= key < to`. It reads no piece.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use annulus_core::state::TableId;
 use redb::{Database, ReadableDatabase};
@@ -77,7 +77,10 @@ impl Tables {
             let trees = runs.remove(&table).into_iter().flatten().map(|(span, definition)| (span, tree(definition)));
             let runs = Runs::new(trees, self.get(table).map(|earlier| &earlier.runs), limits.dead_keys);
             next.most_runs = next.most_runs.max(runs.list.len() as u64);
-            next.tables.insert(table, Arc::new(StoredTable { table, tree: tree(definition), runs }));
+            next.tables.insert(
+                table,
+                Arc::new(StoredTable { table, tree: tree(definition), runs, prefixes: OnceLock::new() }),
+            );
         }
         next.verify_own().map(|()| next)
     }
@@ -86,12 +89,13 @@ impl Tables {
         self.tables.get(&table)
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &StoredTable> {
+        self.tables.values().map(AsRef::as_ref)
+    }
+
     /// Returns the tables that have runs and no damage.
     pub(super) fn with_runs(&self) -> impl Iterator<Item = &StoredTable> {
-        self.tables
-            .values()
-            .map(AsRef::as_ref)
-            .filter(|stored| !stored.runs.list.is_empty() && stored.damage().is_none())
+        self.all().filter(|stored| !stored.runs.list.is_empty() && stored.damage().is_none())
     }
 
     /// Reads the lane's own tables, which no check reads. No other member has a copy of them, so their damage is an error.

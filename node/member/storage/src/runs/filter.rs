@@ -45,13 +45,7 @@ impl<'a> Probe<'a> {
     }
 
     pub(super) fn of_range(keys: Range<&'a [u8]>) -> Self {
-        let covers_range = |prefix: &&[u8]| {
-            let (last, start) = prefix.split_last().expect("no prefix is empty");
-            keys.end.starts_with(prefix)
-                || last.checked_add(1).is_some_and(|next| keys.end.split_last() == Some((&next, start)))
-        };
-        let hash = prefixes(keys.start).take_while(covers_range).last().map(XxHash3_128::oneshot);
-        Self { from: keys.start, to: Some(keys.end), hash }
+        Self { from: keys.start, to: Some(keys.end), hash: common_prefix(keys).map(XxHash3_128::oneshot) }
     }
 }
 
@@ -108,9 +102,19 @@ fn encode_part(first: &[u8], last: &[u8], hashes: &[u128]) -> (Vec<u8>, Vec<u8>)
 }
 
 /// Returns the prefixes of a key that a filter has: its first byte, and those that end with a usual separator.
-fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     let ends = key.iter().enumerate().filter(|(at, byte)| *at == 0 || matches!(**byte, b'/' | b':'));
     ends.take(MAX_PREFIXES).map(|(at, _)| &key[..=at])
+}
+
+/// Returns the longest of these prefixes that all keys of a range have.
+pub(crate) fn common_prefix(keys: Range<&[u8]>) -> Option<&[u8]> {
+    let covers_range = |prefix: &&[u8]| {
+        let (last, start) = prefix.split_last().expect("no prefix is empty");
+        keys.end.starts_with(prefix)
+            || last.checked_add(1).is_some_and(|next| keys.end.split_last() == Some((&next, start)))
+    };
+    prefixes(keys.start).take_while(covers_range).last()
 }
 
 /// Returns the offset and the mask of each bit of an entry.

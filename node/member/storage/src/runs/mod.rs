@@ -26,7 +26,7 @@ use annulus_core::state::Visit;
 
 pub(crate) use self::cursor::{Pages, Record};
 use self::filter::Probe;
-pub(crate) use self::filter::encode_parts;
+pub(crate) use self::filter::{common_prefix, encode_parts, prefixes};
 pub(crate) use self::merged::Merged;
 pub(crate) use self::run::{Run, Span};
 use crate::attempt::Attempt;
