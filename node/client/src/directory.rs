@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::error::Error;
 use crate::fetch::{Failures, Fetched, NoRing, fetch};
 use crate::liveness::Liveness;
+use crate::lookups::Lookups;
 use crate::reach::Reach;
 use crate::readiness::Readiness;
 use crate::ring::Ring;
@@ -80,6 +81,7 @@ pub(crate) struct Directory {
     pub(crate) reach: Reach,
     liveness: Liveness,
     readiness: Readiness,
+    lookups: Lookups,
     turn: AtomicUsize,
     /// Number of attempts other than the first of each call.
     retries: AtomicU64,
@@ -107,6 +109,7 @@ impl Directory {
         Self {
             liveness: Liveness::new(transport.clone(), reach.clone()),
             readiness: Readiness::new(transport.clone(), reach.clone()),
+            lookups: Lookups::default(),
             transport,
             seeds,
             sidecar: OnceLock::new(),
@@ -378,6 +381,9 @@ impl Directory {
         let table = Table::new(ring, generation);
         if let Some(old) = same_store.filter(|old| old.ring.epoch == table.ring.epoch) {
             table.keep_known_leaders(old);
+        }
+        if !self.uses_sidecar() {
+            self.lookups.request(table.addresses.iter().flatten().cloned().collect());
         }
         let table = Arc::new(table);
         *current = Some(Arc::clone(&table));

@@ -68,6 +68,7 @@ pub mod keyspaces;
 mod liveness;
 pub mod lock;
 mod long_body;
+mod lookups;
 mod missing_leader;
 mod moment;
 #[cfg(feature = "admin")]

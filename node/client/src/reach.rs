@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use annulus_net::names;
 use http::uri::Authority;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::CONNECT_TIMEOUT;
 
@@ -131,7 +131,10 @@ impl Reach {
     pub(crate) async fn connects(&self, address: &Authority) -> bool {
         let Some(attempt) = Attempt::begin(self, address) else { return false };
         let host = address.to_string();
-        let mut connecting = Box::pin(async move { names::connect(&host, CONNECT_TIMEOUT).await.is_ok() });
+        let mut connecting =
+            Box::pin(
+                async move { matches!(timeout(CONNECT_TIMEOUT, names::connect_or_earlier(&host)).await, Ok(Ok(_))) },
+            );
         let is_slow = self.inner.is_slow.load(Ordering::Relaxed);
         let connect_wait_us = if is_slow { 0 } else { self.inner.connect_wait_us.load(Ordering::Relaxed) };
         tokio::select! {

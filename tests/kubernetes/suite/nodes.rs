@@ -105,6 +105,17 @@ impl Nodes {
         self.run(&args).await.unwrap_or_else(|failed| panic!("{failed}"));
     }
 
+    /// Drops the name lookups of all pods, until the result is dropped. The nodes must be containers. None may be frozen now or at the end.
+    pub(crate) async fn without_name_servers(&self, list: &Value) -> LostNameServers {
+        let mut lost = LostNameServers(Vec::new());
+        for node in list["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str())
+        {
+            lost.0.push(node.to_owned());
+            self.run(&args(&name_server_rule("-I", node))).await.unwrap_or_else(|failed| panic!("{failed}"));
+        }
+        lost
+    }
+
     /// Empties a directory, to simulate a replaced disk.
     pub(crate) async fn empty(&self, node: &str, folder: &str) {
         let args = match &self.backend {
@@ -154,6 +165,24 @@ impl Nodes {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         command::run(args[0], &args[1..], "", WAIT_LIMIT).await
     }
+}
+
+/// The nodes that drop name lookups.
+#[derive(Debug)]
+pub(crate) struct LostNameServers(Vec<String>);
+
+impl Drop for LostNameServers {
+    fn drop(&mut self) {
+        for node in &self.0 {
+            let args = name_server_rule("-D", node);
+            command::run_blocking(args[0], &args[1..], WAIT_LIMIT);
+        }
+    }
+}
+
+fn name_server_rule<'a>(verb: &'a str, node: &'a str) -> Vec<&'a str> {
+    let rule = "PREROUTING -t raw -p udp --dport 53 -j DROP".split(' ');
+    ["docker", "exec", node, "iptables", verb].into_iter().chain(rule).collect()
 }
 
 /// Returns the manifest of a PersistentVolume for a directory of a node.

@@ -83,8 +83,20 @@ async fn inject_node_faults(app: &Application<'_>) {
     };
     crash_the_sidecar(app, &nodes).await;
     crash_the_application(app, &nodes).await;
-    lose_the_node(app, &mut nodes, Fault::Freeze, "froze for longer than the lease").await;
-    lose_the_node(app, &mut nodes, Fault::Kill, "lost its power").await;
+    if nodes.are_containers() {
+        let leader = off_the_safe_node(app).await;
+        let lost = nodes.without_name_servers(&list).await;
+        // After a failure, this is dropped first, and thaws the node.
+        let mut frozen = Nodes::of(&list).expect("the nodes are containers");
+        lose_the_node(app, &mut frozen, &leader.node, Fault::Freeze, "froze without name servers").await;
+        drop(lost);
+        until_recovered(app).await;
+    }
+    for (fault, what) in [(Fault::Freeze, "froze for longer than the lease"), (Fault::Kill, "lost its power")] {
+        let leader = off_the_safe_node(app).await;
+        lose_the_node(app, &mut nodes, &leader.node, fault, what).await;
+        until_recovered(app).await;
+    }
 }
 
 /// A restarted sidecar keeps its locks.
@@ -125,13 +137,12 @@ async fn crash_the_application(app: &Application<'_>, nodes: &Nodes) {
     app.verify().await;
 }
 
-/// The lease expires and another pod gets the lock. When the old holder returns, its writes must be rejected.
-async fn lose_the_node(app: &Application<'_>, nodes: &mut Nodes, fault: Fault, what: &str) {
+/// The lease expires and another pod gets the lock. The node then returns.
+async fn lose_the_node(app: &Application<'_>, nodes: &mut Nodes, node: &str, fault: Fault, what: &str) {
     let scenario = app.store.scenario;
-    let leader = off_the_safe_node(app).await;
     let (_, token) = app.holder_now().await;
     let began = Instant::now();
-    nodes.act(fault, &leader.node).await;
+    nodes.act(fault, node).await;
     let (next, _) = app.until_new_holder(token, TTL + LOSS_TARGET + BOUND).await;
     let took = began.elapsed();
     scenario.log_elapsed(&format!("the leader's node {what}, and {next} holds the lock"), began);
@@ -139,7 +150,11 @@ async fn lose_the_node(app: &Application<'_>, nodes: &mut Nodes, fault: Fault, w
         print_note(format!("the target of {:?} was missed", TTL + LOSS_TARGET));
     }
     app.until_progress(10, WAIT_LIMIT).await;
-    nodes.act(fault.opposite(), &leader.node).await;
+    nodes.act(fault.opposite(), node).await;
+}
+
+/// The writes of the old holder must be rejected.
+async fn until_recovered(app: &Application<'_>) {
     app.store.until_settled(3, MOVE_TIMEOUT).await;
     app.until_ready(3).await;
     app.until_progress(10, WAIT_LIMIT).await;
