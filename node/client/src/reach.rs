@@ -131,10 +131,10 @@ impl Reach {
     pub(crate) async fn connects(&self, address: &Authority) -> bool {
         let Some(attempt) = Attempt::begin(self, address) else { return false };
         let host = address.to_string();
-        let mut connecting =
-            Box::pin(
-                async move { matches!(timeout(CONNECT_TIMEOUT, names::connect_or_earlier(&host)).await, Ok(Ok(_))) },
-            );
+        let mut connecting = Box::pin(async move {
+            let connected = timeout(CONNECT_TIMEOUT, names::connect_or_earlier(&host)).await;
+            matches!(connected, Ok(Ok(_)))
+        });
         let is_slow = self.inner.is_slow.load(Ordering::Relaxed);
         let connect_wait_us = if is_slow { 0 } else { self.inner.connect_wait_us.load(Ordering::Relaxed) };
         tokio::select! {
