@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use annulus_http::response::{Response, json, text};
 use annulus_http::server::Accepted;
-use annulus_http::{Exchange, Stream, Timeouts, listener};
+use annulus_http::{Exchange, RequestBody, Stream, Timeouts, listener};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper_util::rt::TokioExecutor;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -142,7 +142,7 @@ async fn connection(stream: TcpStream, acceptor: TlsAcceptor, webhook: Arc<Webho
     // There is no graceful shutdown, so this channel never fires.
     let (_sender, stop) = watch::channel(false);
     let accepted = Accepted::new(Stream::Tls(Box::new(stream)));
-    let serving = accepted.serve(TIMEOUTS, TokioExecutor::new(), stop, |connection, request: Request<Incoming>| {
+    let serving = accepted.serve(TIMEOUTS, TokioExecutor::new(), stop, |connection, request: Request<RequestBody>| {
         let webhook = Arc::clone(&webhook);
         async move {
             let exchange = Exchange::new(&connection, &request);
@@ -156,7 +156,7 @@ async fn connection(stream: TcpStream, acceptor: TlsAcceptor, webhook: Arc<Webho
     serving.await;
 }
 
-async fn handle_with_timeout(webhook: &Webhook, request: Request<Incoming>) -> Response {
+async fn handle_with_timeout(webhook: &Webhook, request: Request<RequestBody>) -> Response {
     match timeout(RESPONSE_TIMEOUT, handle(webhook, request)).await {
         Ok(response) => response,
         Err(_) => {

@@ -40,8 +40,7 @@ func TestLimitsAreTheSame(t *testing.T) {
 		}
 		p.finish(p.start(via, kvPut, &pb.PutRequest{Key: bytes.Repeat(key, 32<<10)}))
 		p.finish(p.start(via, kvRange, &pb.RangeRequest{Key: key, RangeEnd: []byte{0}}))
-		// A known difference: the member reports its own revision, which may lag.
-		p.converge(alarm, &pb.AlarmRequest{}, func(object) bool { return true })
+		p.finish(p.start(via, alarm, &pb.AlarmRequest{}))
 		p.finish(p.start(via, logIn, &pb.AuthenticateRequest{Name: "name", Password: "password"}))
 	}
 }

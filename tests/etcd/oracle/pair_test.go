@@ -122,7 +122,8 @@ func (p *pair) send(m method, request proto.Message) object {
 	return p.finish(p.start(p.route(), m, request))
 }
 
-// converge repeats a read until both sides return the same response, and `accepts` is true for it.
+// converge repeats a read until both sides return the same response, and `accepts` is true for it. It is only for changes that
+// no response has announced: the expiry of leases, and the keys of waiting calls.
 func (p *pair) converge(m method, request proto.Message, accepts func(object) bool) {
 	via := p.route()
 	err := servers.Until(func() error {

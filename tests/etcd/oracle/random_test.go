@@ -94,13 +94,11 @@ func (p *pair) useKeys() {
 	case kind < 19:
 		p.send(kvRange, p.rangeRequest())
 	default:
-		request := p.rangeRequest()
-		p.send(kvRange, request)
-		// A member may lag.
+		// A member may lag behind the responses of other members, but not behind its own.
+		via, request := p.route(), p.rangeRequest()
+		p.finish(p.start(via, kvPut, &pb.PutRequest{Key: []byte("c")}))
 		request.Serializable = true
-		if !p.Failed() {
-			p.converge(kvRange, request, func(object) bool { return true })
-		}
+		p.finish(p.start(via, kvRange, request))
 	}
 }
 

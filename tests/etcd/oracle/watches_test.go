@@ -28,6 +28,8 @@ type watchLog struct {
 	events   map[int64][]any
 	// For each watch, the revision up to which the server has claimed to have sent all events.
 	complete map[int64]int64
+	// The revision at the creation of each watch. The header of older events has at least this one.
+	created map[int64]int64
 }
 
 func creation(r *pb.WatchCreateRequest) *pb.WatchRequest {
@@ -37,7 +39,7 @@ func creation(r *pb.WatchCreateRequest) *pb.WatchRequest {
 func (p *pair) watch(via route, first *pb.WatchCreateRequest) *watches {
 	w := &watches{pair: p, call: p.start(via, watchStream, creation(first)), active: map[int64]*pb.WatchCreateRequest{}}
 	for side := range w.logs {
-		w.logs[side] = watchLog{events: map[int64][]any{}, complete: map[int64]int64{}}
+		w.logs[side] = watchLog{events: map[int64][]any{}, complete: map[int64]int64{}, created: map[int64]int64{}}
 	}
 	w.awaitCreation(first)
 	return w
@@ -118,12 +120,13 @@ func (w *watches) record(side int, response object) {
 	case response["created"] == true || response["canceled"] == true:
 		log.controls = append(log.controls, response)
 		delete(log.complete, id)
+		log.created[id] = revisionOf(response)
 	case len(events) == 0:
 		log.complete[id] = max(log.complete[id], revisionOf(response))
 	default:
 		first, last := eventRevision(events[0]), eventRevision(events[len(events)-1])
 		isFragment := response["fragment"] == true
-		if w.active[id] == nil || first <= log.complete[id] || last > revisionOf(response) || isFragment && !w.active[id].Fragment {
+		if w.active[id] == nil || first <= log.complete[id] || max(last, log.created[id]) > revisionOf(response) || isFragment && !w.active[id].Fragment {
 			w.Fatalf("side %d, watch %v: unexpected after revision %d: %.1000s", side, w.active[id], log.complete[id], fmt.Sprint(response))
 		}
 		log.events[id] = append(log.events[id], events...)

@@ -16,6 +16,7 @@ type Store struct {
 	TLSAddress string
 
 	sidecars []*Member
+	settings []string
 	folder   string
 	sockets  []int
 }
@@ -26,11 +27,13 @@ func StartTested(settings ...string) (*Store, error) {
 	if etcd := os.Getenv("ANNULUS_TESTED_ETCD"); etcd != "" {
 		return StartEtcd(etcd)
 	}
-	program := os.Getenv("ANNULUS_BIN")
-	if !filepath.IsAbs(program) {
+	if !filepath.IsAbs(os.Getenv("ANNULUS_BIN")) {
 		return nil, errors.New("set ANNULUS_BIN to the absolute path of the program `annulus`")
 	}
-	return start(9, func(store *Store, addresses []string) error { return store.startAnnulus(program, addresses, settings) })
+	return start(9, func(store *Store, addresses []string) error {
+		store.settings = settings
+		return store.startAnnulus(addresses)
+	})
 }
 
 // StartEtcd starts an etcd with one member. With the files of a certificate, its key and its CA, it also listens at TLSAddress.
@@ -128,28 +131,35 @@ func start(ports int, startMembers func(*Store, []string) error) (*Store, error)
 	return store, nil
 }
 
-func (s *Store) startAnnulus(program string, addresses, settings []string) error {
+func (s *Store) startAnnulus(addresses []string) error {
 	var members []map[string]any
 	for index := range 3 {
-		name, own := fmt.Sprint("node-", index+1), addresses[3*index:]
-		environment := append([]string{
-			"ANNULUS_NAME=" + name, "ANNULUS_DATA=" + filepath.Join(s.folder, name), "ANNULUS_LANES=1",
-			"ANNULUS_CLIENT_LISTEN=" + own[0], "ANNULUS_ADMIN_LISTEN=" + own[1], "ANNULUS_PEER_LISTEN=" + own[2],
-		}, settings...)
-		if err := s.add(name, own[0], []string{program, "node"}, environment); err != nil {
+		member, err := s.startNode(addresses[3*index:])
+		if err != nil {
 			return err
-		}
-		status, member := map[string]any{}, map[string]any{}
-		if err := Until(func() error { return send("GET", own[1]+"/admin/v1/status", nil, &status) }); err != nil {
-			return err
-		}
-		for _, field := range []string{"id", "name", "zone", "weight", "client_address", "peer_address", "admin_address"} {
-			member[field] = status[field]
 		}
 		members = append(members, member)
 	}
 	body := map[string]any{"cluster": "7c0e5a52-3d1b-4f6e-9a44-5b2f8c9d1e07", "partitions": 4, "replication_factor": 3, "members": members}
 	return Until(func() error { return send("POST", addresses[1]+"/admin/v1/bootstrap", body, nil) })
+}
+
+// startNode starts a node with its addresses for clients, administrators and peers. It returns its entry for the list of members.
+func (s *Store) startNode(own []string) (map[string]any, error) {
+	name := fmt.Sprint("node-", len(s.Members)+1)
+	environment := append([]string{
+		"ANNULUS_NAME=" + name, "ANNULUS_DATA=" + filepath.Join(s.folder, name), "ANNULUS_LANES=1",
+		"ANNULUS_CLIENT_LISTEN=" + own[0], "ANNULUS_ADMIN_LISTEN=" + own[1], "ANNULUS_PEER_LISTEN=" + own[2],
+	}, s.settings...)
+	if err := s.add(name, own[0], []string{os.Getenv("ANNULUS_BIN"), "node"}, environment); err != nil {
+		return nil, err
+	}
+	status, member := map[string]any{}, map[string]any{}
+	err := Until(func() error { return send("GET", own[1]+"/admin/v1/status", nil, &status) })
+	for _, field := range []string{"id", "name", "zone", "weight", "client_address", "peer_address", "admin_address"} {
+		member[field] = status[field]
+	}
+	return member, err
 }
 
 func (s *Store) add(name, address string, command, environment []string) error {

@@ -100,6 +100,9 @@ async fn subjects_share_no_keys_revisions_or_leases_and_a_reader_changes_nothing
 
     // The administrator has all rights on the keys of `/v1`, and a keyspace gives none of them.
     assert_rejected(client(&dev, dev.credentials()).call("kv/range", key.clone()).await, DENIED);
+    // `etcdctl endpoint health` accepts that error, and then lists the alarms.
+    assert_eq!(client(&dev, dev.credentials()).call("maintenance/alarm", json!({})).await, Ok(json!({"header": {}})));
+    assert_rejected(anonymous(&dev).call("maintenance/alarm", json!({})).await, "user name is empty");
     assert_rejected(anonymous(&dev).call("kv/range", key).await, "user name is empty");
     for command in ["get owner", "keyspaces", "keyspaces delete bank --yes"] {
         dev.shell().check(&format!("{command} --token-file bob.token"), 1, "403");

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use annulus_api::problem::Kind;
 use annulus_api::route::{Port, Relay, Route};
-use annulus_http::{Memory, Problem, Quota, Reservation, Timeouts, upload};
+use annulus_http::{Memory, Problem, Quota, RequestBody, Reservation, Timeouts, upload};
 use annulus_types::key::MAX_VALUE_BYTES;
 use bytes::Bytes;
-use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::memory::default_memory;
@@ -148,7 +147,11 @@ impl Resources {
     }
 
     /// Reads the body of a request that has at most `limit` bytes. Keep the reservation until the request has its response.
-    pub(super) async fn read_body(&self, body: &mut Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
+    pub(super) async fn read_body(
+        &self,
+        body: &mut RequestBody,
+        limit: usize,
+    ) -> Result<(Bytes, Reservation), Problem> {
         upload::read(body, upload::Limits { bytes: limit, memory: &self.memory, timeout: self.limits.body_timeout })
             .await
     }

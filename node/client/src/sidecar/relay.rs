@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_api::header::{FENCE, IDEMPOTENCY_KEY, LOCK, PREFIX, RELAY};
 use annulus_api::route::Route;
 use annulus_http::response::Response;
-use annulus_http::{Body, upload};
+use annulus_http::{Body, RequestBody, upload};
 use annulus_types::UnknownCause;
 use annulus_types::key::MAX_TOUCH_BODY_BYTES;
 use annulus_types::lock::Name;
@@ -16,7 +16,6 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Method, StatusCode, Version};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
 use super::edge::Edge;
@@ -190,7 +189,7 @@ pub(super) async fn read(edge: &Edge, route: Route, parts: Parts) -> Result<Resp
 }
 
 /// Handles a write of one key.
-pub(super) async fn write(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(super) async fn write(edge: &Edge, parts: Parts, body: &mut RequestBody) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::Key)?;
     let read = edge.resources.read_body(body, MAX_KEY_BODY_BYTES).await;
     let (body, _reservation) = read.map_err(|problem| with_limit_of_store(edge, problem))?;
@@ -238,7 +237,7 @@ fn allows_idempotency_key(headers: &HeaderMap) -> bool {
 }
 
 /// Handles a transaction.
-pub(super) async fn txn(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(super) async fn txn(edge: &Edge, parts: Parts, body: &mut RequestBody) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::NewTxn)?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     let query = parts.uri.query();
@@ -272,7 +271,7 @@ pub(super) async fn change_several(
     edge: &Edge,
     route: Route,
     parts: Parts,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(route)?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_TOUCH_BODY_BYTES).await?;

@@ -8,11 +8,10 @@ use annulus_api::route::{Port, Relay, Route};
 use annulus_http::event_stream::EventSource;
 use annulus_http::response::Response;
 use annulus_http::server::{Accepted, OnRejected, Server};
-use annulus_http::{Connection, Exchange, Listener, upload};
+use annulus_http::{Connection, Exchange, Listener, RequestBody, upload};
 use http::header::{EXPECT, HOST};
 use http::request::Parts;
 use http::{Method, Request, Version};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioExecutor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -79,7 +78,7 @@ fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
 
 impl Edge {
     /// Responds to one request of a connection.
-    async fn respond(&self, port: Port, connection: &Connection, request: Request<Incoming>) -> Response {
+    async fn respond(&self, port: Port, connection: &Connection, request: Request<RequestBody>) -> Response {
         let started = Instant::now();
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
@@ -105,7 +104,7 @@ impl Edge {
         connection: &Connection,
         route: Route,
         mut parts: Parts,
-        body: &mut Incoming,
+        body: &mut RequestBody,
     ) -> Result<Response, Problem> {
         check_host(&parts)?;
         annulus_http::cross_site::check(&parts, |_| false)?;

@@ -148,8 +148,8 @@ impl Link {
         let uri = Uri::builder().scheme(self.scheme.clone()).authority(self.address().clone());
         let mut request = Request::new(body);
         *request.uri_mut() = uri.path_and_query(&call.path).build().map_err(Status::invalid)?;
-        *request.method_mut() =
-            if matches!(&*call.path, "/version" | "/health" | "/readyz") { Method::GET } else { Method::POST };
+        let is_probe = ["/version", "/health", "/livez", "/readyz"].iter().any(|path| call.path.starts_with(path));
+        *request.method_mut() = if is_probe { Method::GET } else { Method::POST };
         *request.headers_mut() = call.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(call.format.content_type()));
         request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
@@ -168,6 +168,8 @@ async fn handshake(
     builder.timer(TokioTimer::new()).keep_alive_while_idle(pings.while_idle);
     builder.keep_alive_interval(pings.interval).keep_alive_timeout(pings.timeout);
     builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+    // Each late response to a cancelled call counts as such an error, for the life of the connection.
+    builder.max_local_error_reset_streams(None);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     // Each call reports the failure of its connection.
     tokio::spawn(connection);

@@ -8,7 +8,7 @@ use crate::status::{Code, Status};
 /// Largest request as JSON, in bytes.
 pub const MAX_JSON_BYTES: usize = 3 * MAX_REQUEST_BYTES;
 /// Largest gRPC message that is read. Above it, etcd reports another error than for [`MAX_REQUEST_BYTES`].
-const MAX_FRAME_BYTES: usize = 2 << 20;
+pub(crate) const MAX_FRAME_BYTES: usize = 2 << 20;
 /// Maximum number of comparisons and operations of a transaction, including all nested ones.
 pub(crate) const MAX_ELEMENTS: usize = 4096;
 /// Maximum number of transactions around an operation.

@@ -16,6 +16,8 @@ pub const DELETE: i32 = 1;
 pub const NO_PUT: i32 = 0;
 /// The filter of a watch that omits deletes.
 pub const NO_DELETE: i32 = 1;
+/// [`AlarmMember::alarm`] of a full keyspace.
+pub const NO_SPACE: i32 = 1;
 
 /// Declares messages. A field is `TAG name as "name in JSON": Type = protobuf type [VALUES OF AN ENUMERATION]`.
 macro_rules! messages {
@@ -290,6 +292,16 @@ messages! {
     AlarmRequest {
         1 action: i32 = int32 [GET ACTIVATE DEACTIVATE],
     }
+    /// An active alarm.
+    AlarmMember {
+        1 member_id as "memberID": u64 = uint64,
+        2 alarm: i32 = int32 [NONE NOSPACE CORRUPT],
+    }
+    /// The alarms that are active.
+    AlarmResponse {
+        1 header: Option<ResponseHeader> = message,
+        2 alarms: Vec<AlarmMember> = message repeated,
+    }
     /// The size and the leader of the keyspace.
     StatusResponse {
         1 header: Option<ResponseHeader> = message,
@@ -299,6 +311,7 @@ messages! {
         5 raft_index as "raftIndex": u64 = uint64,
         6 raft_term as "raftTerm": u64 = uint64,
         7 raft_applied_index as "raftAppliedIndex": u64 = uint64,
+        8 errors: Vec<String> = string repeated,
         9 db_size_in_use as "dbSizeInUse": i64 = int64,
     }
     /// Reports whether clients need credentials.

@@ -70,26 +70,52 @@ methods! {
     AuthStatus "auth_status" "/etcdserverpb.Auth/AuthStatus" ["auth/status"],
     Authenticate "authenticate" "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"],
     Health "health" "/grpc.health.v1.Health/Check" [],
+    HealthWatch "health_watch" "/grpc.health.v1.Health/Watch" [],
+    Probe "probe" [],
     Version "version" [],
     Other "other" [],
 }
 
 impl Method {
     /// Returns the call of a path, or `None` if the path does not belong to the etcd API.
-    pub fn of(path: &str) -> Option<(Self, Format)> {
+    pub fn of(path: &str, query: Option<&str>) -> Option<(Self, Format)> {
         const PACKAGES: [&str; 4] = ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb.", "/grpc."];
+        const PROBE: (Method, Format) = (Method::Probe, Format::Json);
         match path {
             _ if path.starts_with("/v1/") => None,
             _ if PACKAGES.iter().any(|package| path.starts_with(package)) => Some((Self::of_grpc(path), Format::Grpc)),
             "/version" => Some((Self::Version, Format::Json)),
             "/health" => Some((Self::Health, Format::Json)),
+            // Without etcd's parameters, this is the readiness probe of Annulus.
+            "/readyz" => query?.split(['&', '=']).any(|name| matches!(name, "verbose" | "exclude")).then_some(PROBE),
+            _ if path == "/livez" || path.starts_with("/livez/") || path.starts_with("/readyz/") => Some(PROBE),
             _ => Some((Self::of_json(path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/"))?), Format::Json)),
         }
     }
 
     /// Whether the call can have several responses.
     pub fn is_stream(self) -> bool {
-        matches!(self, Self::Watch | Self::KeepAlive | Self::Observe)
+        matches!(self, Self::Watch | Self::KeepAlive | Self::Observe | Self::HealthWatch)
+    }
+
+    /// Whether the call has the HTTP method GET.
+    pub fn is_get(self, format: Format) -> bool {
+        format == Format::Json && matches!(self, Self::Health | Self::Probe | Self::Version)
+    }
+
+    /// Returns an error as the client must get it.
+    ///
+    /// etcd's clients resume a stream, and repeat a read or a change of a lease, only after `Unavailable`. They repeat no other write, so
+    /// those keep `ResourceExhausted`, which implies that nothing was changed. So does a single call in JSON, whose status is then 429.
+    pub fn report(self, format: Format, status: Status) -> Status {
+        let writes_keys = matches!(self, Self::Put | Self::Txn | Self::DeleteRange | Self::Compact)
+            || matches!(self, Self::Lock | Self::Unlock | Self::Campaign | Self::Proclaim | Self::Resign);
+        if !status.is_busy() || !(self.is_stream() || format == Format::Grpc && !writes_keys) {
+            return status;
+        }
+        // The Go client takes the code from the text, if the text is one of etcd.
+        let status = if status == Status::TOO_MANY_REQUESTS { Status::busy("too many requests") } else { status };
+        Status { code: Code::Unavailable, ..status }
     }
 }
 

@@ -1,10 +1,15 @@
 //! Splits the body of a request into messages: gRPC frames, or consecutive JSON objects.
 
+use std::io::Read;
+
 use bytes::{Buf, Bytes, BytesMut};
+use flate2::bufread::GzDecoder;
 
 use crate::format::{Format, PREFIX_BYTES};
-use crate::limits::{MAX_JSON_BYTES, check_frame};
+use crate::limits::{MAX_FRAME_BYTES, MAX_JSON_BYTES, check_frame};
 use crate::status::Status;
+
+const GZIP_START: &[u8] = &[0x1f, 0x8b];
 
 /// The received bytes that are not yet returned as messages. A message that arrives in one part is not copied.
 #[derive(Debug)]
@@ -12,6 +17,7 @@ pub struct Splitter {
     format: Format,
     buffer: Bytes,
     object: Object,
+    max_unpacked_bytes: usize,
 }
 
 /// The progress in a JSON object, so that each byte is examined once.
@@ -25,7 +31,12 @@ struct Object {
 impl Splitter {
     /// Creates an empty splitter.
     pub fn new(format: Format) -> Self {
-        Self { format, buffer: Bytes::new(), object: Object::default() }
+        Self { format, buffer: Bytes::new(), object: Object::default(), max_unpacked_bytes: MAX_FRAME_BYTES }
+    }
+
+    /// Lowers the limit on a compressed message after its decompression.
+    pub fn limit_unpacked(&mut self, bytes: usize) {
+        self.max_unpacked_bytes = bytes.min(MAX_FRAME_BYTES);
     }
 
     /// Adds a part of the body.
@@ -44,23 +55,39 @@ impl Splitter {
         self.buffer.len()
     }
 
-    /// Returns the next message, if it is complete.
+    /// Returns the next message, if it is complete. A compressed one is unpacked, and can be much larger than its frame.
     pub fn pop(&mut self) -> Result<Option<Bytes>, Status> {
+        let is_compressed = self.format == Format::Grpc && self.buffer.first() == Some(&1);
         let length = if self.format == Format::Grpc { self.find_frame() } else { self.find_object() }?;
         let message = length.map(|length| self.buffer.split_to(length));
         if self.buffer.is_empty() {
             // An idle stream must not keep the allocation.
             self.buffer = Bytes::new();
         }
-        Ok(message)
+        message.map(|message| if is_compressed { self.unpack(&message) } else { Ok(message) }).transpose()
+    }
+
+    /// The header `grpc-encoding` is not needed, because gzip has a signature.
+    fn unpack(&self, packed: &[u8]) -> Result<Bytes, Status> {
+        if !packed.starts_with(GZIP_START) {
+            return Err(Status::COMPRESSED);
+        }
+        let (mut message, mut unpacked) = (Vec::new(), GzDecoder::new(packed).take(self.max_unpacked_bytes as u64 + 1));
+        unpacked
+            .read_to_end(&mut message)
+            .map_err(|error| Status::invalid(format!("the gzip data is damaged: {error}")))?;
+        if message.len() > self.max_unpacked_bytes {
+            Err(Status::TOO_LARGE)
+        } else {
+            Ok(message.into_boxed_slice().into())
+        }
     }
 
     fn find_frame(&mut self) -> Result<Option<usize>, Status> {
         let Some(&[flag, ref length @ ..]) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
         match flag {
-            0 => check_frame(length)?,
-            1 => return Err(Status::COMPRESSED),
+            0 | 1 => check_frame(length)?,
             _ => return Err(Status::invalid("the body is not a gRPC frame")),
         }
         if self.buffer.len() < PREFIX_BYTES + length {

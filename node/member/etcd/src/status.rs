@@ -8,6 +8,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
 const NOT_APPLIED: &str = "nothing was changed";
+const RETRY_LATER: &str = "retry later";
 const AFTER_WRITE: &str = "the write was accepted, but its result could not be read";
 
 /// The status code of a failed gRPC call.
@@ -93,7 +94,7 @@ statuses! {
     STOPPED: Unavailable, "etcdserver: server stopped";
     TIMED_OUT: Unavailable, "etcdserver: request timed out";
     DEADLINE_EXCEEDED: DeadlineExceeded, "context deadline exceeded";
-    COMPRESSED: Unimplemented, "Annulus does not accept compressed messages; turn off compression in the client";
+    COMPRESSED: Unimplemented, "the only compression that Annulus accepts is gzip";
     RESPONSE_TOO_LARGE: ResourceExhausted, "the response exceeds the memory limit of the client";
     UNEXPECTED_OUTPUT: Internal, "the reply does not match the type of the request";
 }
@@ -113,6 +114,16 @@ impl Status {
     pub fn not_applied(reason: &str) -> Self {
         let rest = if reason.contains(NOT_APPLIED) { String::new() } else { format!("; {NOT_APPLIED}") };
         Self::new(Code::Unavailable, format!("{reason}{rest}"))
+    }
+
+    /// Creates the error for a request that has met a temporary limit, and was not applied.
+    pub fn busy(reason: &str) -> Self {
+        Self::new(Code::ResourceExhausted, format!("{}; {RETRY_LATER}", Self::not_applied(reason)))
+    }
+
+    /// Whether the cause is a temporary limit of a working server.
+    pub fn is_busy(&self) -> bool {
+        *self == Self::TOO_MANY_REQUESTS || self.message.ends_with(RETRY_LATER)
     }
 
     /// Whether a member that returns this temporary error has not applied the request.

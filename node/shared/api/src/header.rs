@@ -42,6 +42,9 @@ pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 pub const CONTINUE_RESET: &str = "continue-reset";
 /// The preference with which a sidecar leaves the renewal of a lock to its client. Unlike the field `renewal`, members accept it.
 pub const RENEWAL_BY_CLIENT: &str = "renewal=client";
+/// The preference with which a sidecar learns the last revision of each batch of an etcd watch, if the header of that batch has a later one.
+/// An empty fragment precedes the batch, and has that revision in its header.
+pub const BATCH_ENDS: &str = "batch-ends";
 
 /// Whether a request has this preference.
 pub fn prefers(headers: &HeaderMap, preference: &str) -> bool {

@@ -12,6 +12,7 @@ use http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::handover::Part;
 use crate::patience::Patience;
 use crate::unread_parts::{PART_BYTES, Turn, UnreadParts};
 
@@ -38,7 +39,7 @@ enum Inner {
     Whole(Bytes),
     Parts(Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>),
     /// The parts of a [`crate::Sink`].
-    Sink(mpsc::Receiver<Bytes>, Patience),
+    Sink(mpsc::Receiver<Part>, Patience),
 }
 
 impl Default for Inner {
@@ -74,12 +75,12 @@ impl Body {
         Poll::Ready(Some(fields.map(Frame::trailers)))
     }
 
-    pub(crate) fn of_sink(parts: mpsc::Receiver<Bytes>, patience: Patience) -> Self {
+    pub(crate) fn of_sink(parts: mpsc::Receiver<Part>, patience: Patience) -> Self {
         Self { inner: Inner::Sink(parts, patience), ..Self::default() }
     }
 
     /// If this is the body of a sink, returns its parts. The body then never sends anything, and never ends.
-    pub(crate) fn take_sink(&mut self) -> Option<(mpsc::Receiver<Bytes>, Patience)> {
+    pub(crate) fn take_sink(&mut self) -> Option<(mpsc::Receiver<Part>, Patience)> {
         match std::mem::take(&mut self.inner) {
             Inner::Sink(parts, patience) => {
                 *self = Self::stream(stream::pending());
@@ -128,7 +129,7 @@ impl HttpBody for Body {
             Inner::Whole(bytes) if unread.is_some() => Some(Ok(bytes.split_to(bytes.len().min(PART_BYTES)))),
             Inner::Whole(bytes) => Some(Ok(std::mem::take(bytes))),
             Inner::Parts(parts) => ready!(parts.as_mut().poll_next(cx)),
-            Inner::Sink(parts, _) => ready!(parts.poll_recv(cx)).map(Ok),
+            Inner::Sink(parts, _) => ready!(parts.poll_recv(cx)).map(|part| Ok(part.bytes)),
         };
         let Some(part) = part else { return self.poll_trailers(cx) };
         let turn = turn.take_if(|_| matches!(inner, Inner::Whole(rest) if rest.is_empty()));

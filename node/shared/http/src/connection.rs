@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::closable::Closable;
+use crate::frame;
 use crate::framing::{Fault, Framing};
 use crate::handover::Handover;
 use crate::quota::Reservation;
@@ -59,9 +60,6 @@ impl fmt::Debug for Stream {
         })
     }
 }
-
-/// Length of the HTTP/2 preface. hyper sends pings only after it has received all of it.
-const HTTP2_PREFACE_BYTES: usize = 24;
 
 /// Longest response without a body that hyper writes itself.
 const MAX_AUTOMATIC_BYTES: usize = 256;
@@ -99,7 +97,7 @@ pub struct Connection {
 struct State {
     /// `None` for HTTP/2, whose frames have lengths of their own.
     framing: Option<Framing>,
-    /// Missing bytes of the HTTP/2 preface.
+    /// Missing bytes of the HTTP/2 preface. hyper sends pings only after it has received all of it.
     preface_left: usize,
     /// Requests that the handler has received.
     received: u64,
@@ -130,7 +128,7 @@ impl Connection {
             source,
             state: Mutex::new(State {
                 framing: is_http1.then(Framing::new),
-                preface_left: if is_http1 { 0 } else { HTTP2_PREFACE_BYTES },
+                preface_left: if is_http1 { 0 } else { frame::PREFACE_BYTES },
                 received: 0,
                 answered: 0,
                 active_at: Instant::now(),

@@ -4,12 +4,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, HeaderValue};
 use http::{Method, Request, Version};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 
 use crate::connection::Connection;
 use crate::framing::{Fault, MAX_HEAD_BYTES};
 use crate::handover::Handover;
 use crate::problem::Problem;
+use crate::request_body::RequestBody;
 use crate::response::Response;
 use crate::unread_parts::Turn;
 
@@ -26,7 +27,7 @@ pub struct Exchange<'a> {
 
 impl<'a> Exchange<'a> {
     /// Starts with a request. Call it once for each request, in their order.
-    pub fn new(connection: &'a Connection, request: &Request<Incoming>) -> Self {
+    pub fn new(connection: &'a Connection, request: &Request<RequestBody>) -> Self {
         Self {
             connection,
             fault: connection.receive().or_else(|| is_too_large(request).then_some(Fault::HeadTooLarge)),
@@ -103,7 +104,7 @@ impl Drop for Exchange<'_> {
 }
 
 /// Whether the head is too large. hyper checks this itself for HTTP/1.
-fn is_too_large(request: &Request<Incoming>) -> bool {
+fn is_too_large(request: &Request<RequestBody>) -> bool {
     let bytes = || request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>();
     request.version() == Version::HTTP_2 && request.uri().path().len() + bytes() > MAX_HEAD_BYTES
 }

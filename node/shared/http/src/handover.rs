@@ -14,10 +14,18 @@ use tokio::time::timeout;
 use crate::framing::MAX_HEAD_BYTES;
 use crate::patience::Patience;
 
+/// A part of a body.
+#[derive(Debug)]
+pub(crate) struct Part {
+    pub(crate) bytes: Bytes,
+    /// If the part starts a chunk: the bytes of further parts in that chunk.
+    pub(crate) following_bytes: usize,
+}
+
 /// The rest of a connection's last response.
 #[derive(Debug)]
 pub(crate) struct Handover {
-    pub(crate) parts: mpsc::Receiver<Bytes>,
+    pub(crate) parts: mpsc::Receiver<Part>,
     pub(crate) patience: Patience,
     /// HTTP/1.0 has no chunks. Its body ends with the connection.
     pub(crate) is_chunked: bool,
@@ -31,7 +39,7 @@ impl Handover {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         write_timeout: Duration,
     ) -> io::Result<()> {
-        let (mut ignored, mut ignored_bytes) = ([0; 64], 0);
+        let (mut ignored, mut ignored_bytes, mut chunk_left) = ([0; 64], 0, 0);
         loop {
             let part = tokio::select! {
                 biased;
@@ -47,23 +55,38 @@ impl Handover {
             };
             match part {
                 // An empty chunk would end the body.
-                Some(part) if part.is_empty() => {}
-                Some(part) => self.write(stream, part, write_timeout).await?,
+                Some(part) if part.bytes.is_empty() => {}
+                Some(part) => self.write(stream, self.frame(part, &mut chunk_left)?, write_timeout).await?,
+                None if chunk_left > 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 None => break,
             }
         }
-        self.write(stream, Bytes::new(), write_timeout).await?;
+        let end = Part { bytes: Bytes::new(), following_bytes: 0 };
+        self.write(stream, self.frame(end, &mut 0)?, write_timeout).await?;
         timeout(write_timeout, stream.shutdown()).await?
     }
 
-    fn frame(&self, part: Bytes) -> impl Buf + use<> {
-        let (start, end) = if self.is_chunked { (format!("{:x}\r\n", part.len()), "\r\n") } else { Default::default() };
-        Bytes::from(start).chain(part).chain(end.as_bytes())
+    /// Adds the start and the end of the chunk, if they belong to this part. `chunk_left` counts the missing bytes of the current chunk.
+    fn frame(&self, Part { bytes, following_bytes }: Part, chunk_left: &mut usize) -> io::Result<impl Buf + use<>> {
+        let (mut start, mut end) = (String::new(), "");
+        if self.is_chunked {
+            if *chunk_left == 0 {
+                *chunk_left = bytes.len() + following_bytes;
+                start = format!("{chunk_left:x}\r\n");
+            }
+            *chunk_left = chunk_left.checked_sub(bytes.len()).ok_or(io::ErrorKind::InvalidData)?;
+            end = if *chunk_left == 0 { "\r\n" } else { "" };
+        }
+        Ok(Bytes::from(start).chain(bytes).chain(end.as_bytes()))
     }
 
     /// Writes and flushes. Each byte that the client reads restarts the timeout.
-    async fn write(&self, stream: &mut (impl AsyncWrite + Unpin), part: Bytes, limit: Duration) -> io::Result<()> {
-        let mut bytes = self.frame(part);
+    async fn write(
+        &self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        mut bytes: impl Buf,
+        limit: Duration,
+    ) -> io::Result<()> {
         while bytes.has_remaining() {
             if self.patiently(stream.write_buf(&mut bytes), limit).await? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
@@ -97,9 +120,25 @@ mod tests {
     fn start(patience: Patience) -> (JoinHandle<io::Result<()>>, DuplexStream) {
         let (mut server, client) = duplex(2 * MAX_HEAD_BYTES);
         let (sender, parts) = mpsc::channel(1);
-        sender.try_send(vec![0; 1 << 20].into()).unwrap();
+        sender.try_send(Part { bytes: vec![0; 1 << 20].into(), following_bytes: 0 }).unwrap();
         let handover = Handover { parts, patience, is_chunked: false };
         (tokio::spawn(async move { handover.send(&mut server, TIMEOUT).await }), client)
+    }
+
+    #[tokio::test]
+    async fn a_chunk_can_have_several_parts_and_an_incomplete_one_does_not_end_the_body() {
+        for (missing, expected) in [(0, "3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n"), (1, "3\r\nabc\r\n2\r\nd")] {
+            let ((mut server, mut client), (sender, parts), mut sent) = (duplex(100), mpsc::channel(3), String::new());
+            for (text, following_bytes) in [("a", 2), ("bc", 0), ("d", missing)] {
+                sender.try_send(Part { bytes: text.into(), following_bytes }).unwrap();
+            }
+            drop(sender);
+            let handover = Handover { parts, patience: Patience::default(), is_chunked: true };
+            assert_eq!(handover.send(&mut server, TIMEOUT).await.is_ok(), missing == 0);
+            drop(server);
+            client.read_to_string(&mut sent).await.unwrap();
+            assert_eq!(sent, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,15 +12,19 @@
 //!
 //! This crate knows nothing about keys, locks or clusters, and it never retries or forwards a request.
 
+pub mod authority;
 mod body;
 mod closable;
 pub mod connection;
 pub mod cross_site;
 pub mod event_stream;
 mod exchange;
+mod frame;
 mod framing;
 mod gathered;
 mod handover;
+mod http2;
+mod intake;
 pub mod listener;
 mod malformed;
 mod memory;
@@ -32,6 +36,7 @@ pub mod probes;
 pub mod problem;
 mod quota;
 mod reported;
+mod request_body;
 pub mod response;
 pub mod server;
 mod sink;
@@ -52,5 +57,6 @@ pub use patience::Patience;
 pub use problem::{Kind, Problem};
 pub use quota::{Quota, Reservation};
 pub use reported::ReportedProblems;
+pub use request_body::{BodyError, RequestBody};
 pub use response::Response;
 pub use sink::Sink;

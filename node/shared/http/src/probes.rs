@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use annulus_tls::ServerTls;
 use http::{Method, Request, StatusCode};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioExecutor;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
@@ -15,6 +14,7 @@ use crate::connection::{Connection, Timeouts};
 use crate::exchange::Exchange;
 use crate::listener::{self, Listener};
 use crate::quota::Quota;
+use crate::request_body::RequestBody;
 use crate::response::{Response, text};
 use crate::server::{Accepted, OnRejected, Server};
 
@@ -58,7 +58,7 @@ async fn serve_connection(
     stop: watch::Receiver<bool>,
 ) {
     let Some(accepted) = accepted.with_optional_tls(tls, TIMEOUTS.header).await else { return };
-    let handler = move |connection: std::sync::Arc<Connection>, request: Request<Incoming>| {
+    let handler = move |connection: std::sync::Arc<Connection>, request: Request<RequestBody>| {
         let answer = answer.clone();
         async move {
             let exchange = Exchange::new(&connection, &request);

@@ -13,7 +13,7 @@ use http::Request;
 use hyper::body::Incoming;
 use hyper::rt::Executor;
 use hyper::rt::bounds::Http2ServerConnExec;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,12 +25,13 @@ use crate::body::Body;
 use crate::closable::Sockets;
 use crate::connection::{Connection, Returned, Stream, TimedStream, Timeouts};
 use crate::framing::{Fault, MAX_HEAD_BYTES};
-use crate::gathered::Gathered;
 use crate::handover::Handover;
+use crate::http2;
 use crate::listener::Listener;
 use crate::malformed;
 use crate::problem::{Kind, Problem};
 use crate::quota::{Quota, Reservation};
+use crate::request_body::RequestBody;
 use crate::response::Response;
 
 /// Open requests of one HTTP/2 connection.
@@ -40,10 +41,6 @@ const DEFAULT_STREAMS: u32 = 256;
 pub const MAX_STREAMS: u32 = 2304;
 /// During a burst of new connections, the other tasks of the thread run after this time.
 const ACCEPT_TURN: Duration = Duration::from_millis(20);
-/// Interval of pings on a silent HTTP/2 connection.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// Timeout for a ping. On a slow link, the ping is queued behind the bodies in flight.
-const PING_TIMEOUT: Duration = Duration::from_secs(300);
 /// Start of an HTTP/2 connection. No HTTP/1 method begins with it.
 const HTTP2_PREFACE: &[u8] = b"PRI";
 
@@ -229,7 +226,7 @@ impl Accepted {
         timeouts: Timeouts,
         executor: E,
         mut stop: watch::Receiver<bool>,
-        handler: impl Fn(Arc<Connection>, Request<Incoming>) -> F,
+        handler: impl Fn(Arc<Connection>, Request<RequestBody>) -> F,
     ) where
         F: Future<Output = Result<Response, Infallible>> + 'static,
         E: Http2ServerConnExec<Pin<Box<F>>, Body>,
@@ -251,16 +248,15 @@ impl Accepted {
         }
         let stream = TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts);
         // The boxes are freed early: the handler's when the response starts, and hyper's at a handover. This keeps watches small.
-        let service = service_fn(|request| Box::pin(handler(Arc::clone(&connection), request)));
+        let respond = |request| Box::pin(handler(Arc::clone(&connection), request));
         // hyper's auto builder cannot limit the size of heads.
-        let ended = match is_http1 {
-            true => Box::pin(serve_http1(TokioIo::new(stream), service, &connection, stop)).await,
-            false => {
-                let serve = |stream| serve_http2(stream, service, executor, self.max_streams, &connection, stop);
-                match Box::pin(Gathered::drive(stream, serve)).await {
-                    Ok(ended) => ended.map(|()| None),
-                    Err(error) => return tracing::debug!(%error, "a connection ended with an error"),
-                }
+        let ended = if is_http1 {
+            let service = service_fn(|request: Request<Incoming>| respond(request.map(RequestBody::from)));
+            Box::pin(serve_http1(TokioIo::new(stream), service, &connection, stop)).await
+        } else {
+            match Box::pin(http2::serve(stream, respond, executor, self.max_streams, &connection, stop)).await {
+                Ok(ended) => ended.map(|()| None),
+                Err(error) => return tracing::debug!(%error, "a connection ended with an error"),
             }
         };
         if let Err(error) = &ended {
@@ -320,38 +316,6 @@ where
             }
         }
     }
-}
-
-async fn serve_http2<E, F>(
-    stream: Gathered<TimedStream>,
-    service: impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future = F>,
-    executor: E,
-    max_streams: u32,
-    connection: &Connection,
-    mut stop: watch::Receiver<bool>,
-) -> hyper::Result<()>
-where
-    F: Future<Output = Result<Response, Infallible>> + 'static,
-    E: Http2ServerConnExec<F, Body>,
-{
-    let mut http = http2::Builder::new(executor);
-    http.timer(TokioTimer::new())
-        .max_concurrent_streams(max_streams)
-        // The default would end the connection of a client that cancels more than 20 new requests at once.
-        .max_pending_accept_reset_streams(256)
-        // A longer head gets a response without a body. `Exchange` finds heads that are only a little too long.
-        .max_header_list_size(u32::try_from(2 * MAX_HEAD_BYTES).expect("128 KiB fits"))
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT);
-    let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
-    tokio::select! {
-        biased;
-        ended = &mut serving => return ended,
-        () = stopped(&mut stop) => {}
-        () = connection.going_away.notified() => {}
-    }
-    serving.as_mut().graceful_shutdown();
-    serving.await
 }
 
 /// The reason why hyper could not parse the head of a request.

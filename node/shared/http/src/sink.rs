@@ -7,12 +7,13 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::body::Body;
+use crate::handover::Part;
 use crate::patience::Patience;
 
 /// The sending side of a response body.
 #[derive(Debug, Clone)]
 pub struct Sink {
-    parts: mpsc::Sender<Bytes>,
+    parts: mpsc::Sender<Part>,
     /// Has a permit while no part is unsent.
     window: Arc<Semaphore>,
 }
@@ -40,11 +41,16 @@ impl Sink {
         drop(self.window.acquire().await);
     }
 
-    /// Sends a part after the previous one.
+    /// Sends a part after the previous one. With HTTP/1.1, it is one chunk, unless it continues an earlier one.
     pub async fn send(&self, text: Bytes) {
+        self.send_start(text, 0).await;
+    }
+
+    /// Sends a part whose chunk also has the next `following_bytes`. Some clients parse each chunk as one message.
+    pub async fn send_start(&self, text: Bytes, following_bytes: usize) {
         let _permit = Arc::clone(&self.window).acquire_owned().await.expect("the semaphore is never closed");
         // This fails only if the client is gone, which `closed` reports.
-        let _ = self.parts.try_send(Bytes::from_owner(Unsent { text, _permit }));
+        let _ = self.parts.try_send(Part { bytes: Bytes::from_owner(Unsent { text, _permit }), following_bytes });
     }
 
     /// Waits until the client is gone.

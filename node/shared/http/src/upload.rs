@@ -10,13 +10,14 @@ use http::Version;
 use http::header::EXPECT;
 use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::malformed;
 use crate::memory::Memory;
 use crate::problem::{Kind, Problem};
 use crate::quota::Reservation;
+use crate::request_body::{BodyError, RequestBody};
 
 /// Bytes of a body that must arrive within its timeout, unless it ends before. With a timeout of 30 s, that is about 1 kB/s.
 pub const PACE_BYTES: usize = 32 * 1024;
@@ -37,7 +38,7 @@ pub struct Limits<'a> {
 }
 
 /// Reads the body of a request. Keep the reservation until the request has its response.
-pub async fn read(mut body: impl BorrowMut<Incoming>, limits: Limits<'_>) -> Result<(Bytes, Reservation), Problem> {
+pub async fn read(mut body: impl BorrowMut<RequestBody>, limits: Limits<'_>) -> Result<(Bytes, Reservation), Problem> {
     let body = body.borrow_mut();
     // A body that never fits into the memory is too large. Retrying it later would not help.
     let limits = Limits { bytes: limits.bytes.min(limits.memory.quota.limit()), ..limits };
@@ -52,12 +53,12 @@ pub async fn read(mut body: impl BorrowMut<Incoming>, limits: Limits<'_>) -> Res
 
 /// Discards the rest of a rejected request's body if it is short. Otherwise the problem announces that the connection closes: without
 /// that, the client would send its next write on it, and not learn the outcome.
-pub async fn discard(parts: &Parts, body: &mut Incoming, problem: Problem) -> Problem {
+pub async fn discard(parts: &Parts, body: &mut RequestBody, problem: Problem) -> Problem {
     if problem.closes() || skip(parts, body).await { problem } else { problem.closing() }
 }
 
 /// Discards the rest of a body if it is short. Returns whether the connection can serve another request.
-pub async fn skip(parts: &Parts, body: &mut Incoming) -> bool {
+pub async fn skip(parts: &Parts, body: &mut RequestBody) -> bool {
     // HTTP/2 can reset one stream, but curl 7 then loses the response. A body without a length can be an endless stream of gRPC.
     let is_http2 = parts.version == Version::HTTP_2;
     if body.is_end_stream() || (is_http2 && body.size_hint().exact().is_none()) {
@@ -112,7 +113,7 @@ impl Pace {
 }
 
 async fn collect(
-    body: &mut Incoming,
+    body: &mut RequestBody,
     declared: usize,
     limits: Limits<'_>,
     reservation: &mut Reservation,
@@ -122,10 +123,7 @@ async fn collect(
     let (mut total, mut reserved) = (0_usize, declared);
     let mut pace = Pace::new(limits.timeout);
     while let Some(frame) = timeout_at(pace.deadline, body.frame()).await.map_err(|_| pace.too_slow(total))? {
-        let frame = frame.map_err(|error| {
-            let reason = malformed::body(&error);
-            Problem::new(Kind::MalformedRequest, format!("the body cannot be read: {reason}")).closing()
-        })?;
+        let frame = frame.map_err(|error| unreadable(&error))?;
         // Trailers have no meaning here.
         let Ok(data) = frame.into_data() else { continue };
         total = total.saturating_add(data.len());
@@ -151,6 +149,17 @@ async fn collect(
         }
     }
     Ok(if joined.is_empty() { first } else { joined.freeze() })
+}
+
+/// The problem of a body that has ended early.
+pub fn unreadable(error: &BodyError) -> Problem {
+    match error {
+        BodyError::Backlog => Problem::temporary(Kind::Overloaded, format!("{error}; nothing was changed")),
+        BodyError::Connection(error) => {
+            let reason = malformed::body(error);
+            Problem::new(Kind::MalformedRequest, format!("the body cannot be read: {reason}")).closing()
+        }
+    }
 }
 
 /// The problem of a body with more bytes than the limit.

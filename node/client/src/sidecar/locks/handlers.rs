@@ -9,6 +9,7 @@ use annulus_api::route::Route;
 use annulus_api::sidecar::{PodLockWish, Renewal};
 use annulus_api::text;
 use annulus_clock::BootInstant;
+use annulus_http::RequestBody;
 use annulus_http::response::Response;
 use annulus_types::lock::{
     MAX_DESCRIPTION_BYTES, MAX_OWNER_BYTES, MAX_RENEWALS_BODY_BYTES, MAX_TTL_MS, MAX_WAIT_MS, MIN_TTL_MS, Mode, Name,
@@ -16,7 +17,6 @@ use annulus_types::lock::{
 use bytes::Bytes;
 use http::StatusCode;
 use http::request::Parts;
-use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -126,7 +126,7 @@ fn is_valid_idempotency_key(key: &str) -> bool {
 }
 
 /// Handles a request to acquire a lock.
-pub(crate) async fn acquire(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn acquire(edge: &Edge, parts: Parts, body: &mut RequestBody) -> Result<Response, Problem> {
     let slot = edge.resources.admit(Route::Lock)?;
     let (body, reservation) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let locks = &*edge.locks;
@@ -254,7 +254,7 @@ async fn forward_acquire(edge: &Edge, parts: Parts, body: Bytes, renewal: Renewa
 }
 
 /// Handles the application's request to renew one lock.
-pub(crate) async fn renew_one(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn renew_one(edge: &Edge, parts: Parts, body: &mut RequestBody) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::LockRenew)?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let named = named(Route::LockRenew, &parts);
@@ -290,7 +290,7 @@ fn record_rejection(locks: &Locks, name: &Name, problem: &crate::problem::Proble
 }
 
 /// Handles the application's request to renew several locks.
-pub(crate) async fn renew_many(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn renew_many(edge: &Edge, parts: Parts, body: &mut RequestBody) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::Renewals)?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_RENEWALS_BODY_BYTES).await?;
     let time = time(edge, parts.uri.query());

@@ -11,9 +11,11 @@
 //!
 //! - A write is sent again only if no member has applied it.
 //! - A watch receives each event once and in order, or it ends with an error.
+//! - A read includes every revision that the application has seen, because it requires a leader.
 //! - The port listens only on loopback, and the application's credentials are never forwarded.
 
 mod metrics;
+mod probes;
 mod serve;
 mod sessions;
 mod single;

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use annulus_etcd::messages::{AuthStatusResponse, Member, MemberListResponse, ResponseHeader};
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
-use annulus_http::{Body, Connection, Exchange, Kind, Memory, Problem, Response, upload};
+use annulus_http::{Body, Connection, Exchange, Kind, Memory, Problem, RequestBody, Response, upload};
 use bytes::Bytes;
 use http::request::Parts;
-use http::{Request, Version};
-use hyper::body::Incoming;
+use http::{Request, Uri, Version};
 use tokio::sync::watch;
 
-use super::sessions::{KeepAlives, Observer, Session};
+use super::probes;
+use super::sessions::{HealthWatch, KeepAlives, Observer, Session};
 use super::single::{self, success};
 use super::streams::{self, Requests};
 use super::upstream::Upstream;
@@ -34,13 +34,14 @@ impl Port {
     pub(super) async fn respond(
         self,
         connection: Arc<Connection>,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
     ) -> Result<Response, Infallible> {
         let exchange = Exchange::new(&connection, &request);
         let (parts, body) = request.into_parts();
-        let (method, format) = Method::of(parts.uri.path()).unwrap_or((Method::Other, Format::Json));
+        let (method, format) = method_of(&parts.uri).unwrap_or((Method::Other, Format::Json));
         let format = if parts.version == Version::HTTP_2 { format } else { Format::Json };
-        let result = self.handle(&exchange, method, format, &parts, body).await;
+        let result =
+            self.handle(&exchange, method, format, &parts, body).await.map_err(|status| method.report(format, status));
         self.upstream.metrics.count(method, result.as_ref().err());
         if result.is_err() {
             exchange.linger();
@@ -56,7 +57,7 @@ impl Port {
         method: Method,
         format: Format,
         parts: &Parts,
-        body: Incoming,
+        body: RequestBody,
     ) -> Result<Response, Status> {
         let path = parts.uri.path();
         if let Some(fault) = exchange.fault() {
@@ -64,16 +65,22 @@ impl Port {
         }
         annulus_http::cross_site::check(parts, |_| false)
             .map_err(|problem| Status::new(Code::PermissionDenied, problem.detail().to_owned()))?;
-        if method == Method::Other || Method::of(path) != Some((method, format)) {
+        if method == Method::Other || method_of(&parts.uri) != Some((method, format)) {
             return Err(unimplemented(path, format));
         }
-        if parts.method != http::Method::POST && !matches!(method, Method::Version | Method::Health) {
+        if method.is_get(format) {
+            // The last parameter excludes no check. It selects etcd's form of `/readyz`.
+            let target = format!("{path}?{}&exclude=", parts.uri.query().unwrap_or_default());
+            return probes::forward(&self.upstream, &target).await;
+        }
+        if parts.method != http::Method::POST {
             return Err(Status::new(Code::Unimplemented, "this path accepts only POST"));
         }
         let session: Box<dyn Session> = match method {
             Method::Watch => Box::new(Watches::new(format)),
             Method::KeepAlive => Box::new(KeepAlives::new(format)),
             Method::Observe => Box::new(Observer::new(format)),
+            Method::HealthWatch => Box::<HealthWatch>::default(),
             _ => {
                 let request = self.read(body).await?;
                 return self.respond_once(exchange, method, format, path, request).await;
@@ -85,7 +92,7 @@ impl Port {
             _ => Requests::new(format, self.read(body).await?, None),
         };
         let needs_leader = parts.headers.get(format.leader_header()).is_some_and(|value| value == "true");
-        let call = streams::Call { path: path.to_owned(), format, needs_leader };
+        let call = streams::Call { method, path: path.to_owned(), format, needs_leader };
         streams::start(Arc::clone(&self.upstream), call, session, requests, self.stop.clone()).await
     }
 
@@ -120,12 +127,17 @@ impl Port {
         }
     }
 
-    async fn read(&self, body: Incoming) -> Result<Bytes, Status> {
+    async fn read(&self, body: RequestBody) -> Result<Bytes, Status> {
         let memory = Memory { quota: self.upstream.memory.clone(), server: "sidecar" };
         let limits = upload::Limits { bytes: MAX_JSON_BYTES, memory: &memory, timeout: BODY_TIMEOUT };
         let (bytes, reservation) = upload::read(body, limits).await.map_err(|problem| status_of(&problem))?;
         Ok(reservation.hold(bytes))
     }
+}
+
+/// On this port, `/readyz` belongs to etcd's API with any query.
+fn method_of(uri: &Uri) -> Option<(Method, Format)> {
+    Method::of(uri.path(), Some("verbose"))
 }
 
 fn status_of(problem: &Problem) -> Status {

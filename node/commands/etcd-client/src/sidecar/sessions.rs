@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use annulus_etcd::messages::{LeaderRequest, LeaderResponse, Lease};
+use annulus_etcd::messages::{Empty, LeaderRequest, LeaderResponse, Lease};
 use annulus_etcd::{Format, Message, Status};
 use bytes::Bytes;
 
@@ -127,6 +127,33 @@ impl Session for Observer {
 
     fn bytes(&self) -> usize {
         self.request.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+/// A stream of gRPC's health service. A new stream starts with the current status.
+#[derive(Default)]
+pub(super) struct HealthWatch {
+    has_request: bool,
+    last: Vec<u8>,
+}
+
+impl Session for HealthWatch {
+    fn request(&mut self, _: Bytes) -> Result<Bytes, Status> {
+        self.has_request = true;
+        Ok(Format::Grpc.single(&Empty {}))
+    }
+
+    fn response(&mut self, start: &Bytes) -> Result<Action, Status> {
+        let is_repeated = std::mem::replace(&mut self.last, start.to_vec()) == *start;
+        Ok(if is_repeated { Action::Skip } else { Action::Forward })
+    }
+
+    fn resume(&mut self) -> Result<Vec<Bytes>, Status> {
+        Ok(Vec::from_iter(self.has_request.then(|| Format::Grpc.single(&Empty {}))))
+    }
+
+    fn bytes(&self) -> usize {
+        0
     }
 }
 

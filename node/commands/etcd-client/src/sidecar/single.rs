@@ -125,7 +125,7 @@ fn is_repeatable(method: Method, format: Format, request: &Bytes) -> bool {
         || if format == Format::Grpc { request.slice(PREFIX_BYTES.min(request.len())..) } else { request.clone() };
     match method {
         Method::Range | Method::TimeToLive | Method::Leases | Method::Leader | Method::Lock | Method::Campaign => true,
-        Method::Status | Method::Alarm | Method::Defragment | Method::Version => true,
+        Method::Status | Method::Alarm | Method::Defragment => true,
         Method::Txn => TxnRequest::read(format, message()).is_ok_and(|txn| only_reads(&txn)),
         Method::Grant => LeaseGrantRequest::read(format, message()).is_ok_and(|grant| grant.id == 0),
         _ => false,

@@ -5,12 +5,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_etcd::{Code, Format, Splitter, Status, success_trailers};
+use annulus_etcd::{Code, Format, Method, Splitter, Status, success_trailers};
 use annulus_http::response::content;
-use annulus_http::{Patience, Reservation, Response, Sink, Trailers};
-use bytes::Bytes;
+use annulus_http::{BodyError, Patience, RequestBody, Reservation, Response, Sink, Trailers};
+use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -23,9 +22,12 @@ use crate::responses::{Piece, Responses};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A connection that has lasted this long counts as working, also without a response.
 const STABLE_AFTER: Duration = Duration::from_secs(3);
+/// Waiting requests share a frame up to this size. Members of older releases end a connection with thousands of small frames.
+const FRAME_BYTES: usize = 8 * 1024;
 
 /// The head of the application's call.
 pub(super) struct Call {
+    pub(super) method: Method,
     pub(super) path: String,
     pub(super) format: Format,
     /// Whether the stream must end while the keyspace has no leader.
@@ -35,7 +37,7 @@ pub(super) struct Call {
 /// The requests of the application.
 pub(super) struct Requests {
     splitter: Splitter,
-    body: Option<Incoming>,
+    body: Option<RequestBody>,
     has_ended: bool,
 }
 
@@ -55,7 +57,7 @@ struct Stream {
 }
 
 impl Requests {
-    pub(super) fn new(format: Format, start: Bytes, body: Option<Incoming>) -> Self {
+    pub(super) fn new(format: Format, start: Bytes, body: Option<RequestBody>) -> Self {
         let mut splitter = Splitter::new(format);
         splitter.push(start);
         Self { splitter, body, has_ended: false }
@@ -71,7 +73,11 @@ impl Requests {
             let is_complete = self.splitter.buffered() == 0;
             return if is_complete { Ok(None) } else { Err(Status::invalid("the last request is incomplete")) };
         };
-        match body.frame().await.transpose().map_err(Status::invalid)? {
+        let unreadable = |error| match error {
+            BodyError::Backlog => Status::busy(&error.to_string()),
+            BodyError::Connection(_) => Status::invalid(error),
+        };
+        match body.frame().await.transpose().map_err(unreadable)? {
             Some(frame) => self.splitter.push(frame.into_data().unwrap_or_default()),
             None => self.body = None,
         }
@@ -108,6 +114,7 @@ pub(super) async fn start(
             _ = stop.wait_for(|stop| *stop) => Err(Status::STOPPED),
             result = stream.run() => result,
         };
+        let result = result.map_err(|status| stream.report(status));
         match (stream.started.take(), format, result) {
             (Some(started), _, result) => drop(started.send(result)),
             (None, Format::Grpc, result) => {
@@ -126,6 +133,14 @@ pub(super) async fn start(
 }
 
 impl Stream {
+    /// Returns an error as the application must get it. Its client then usually starts the stream again without a message.
+    fn report(&self, status: Status) -> Status {
+        if status.is_busy() {
+            self.upstream.warn_of_stream(self.call.method, &status.clone().into());
+        }
+        self.call.method.report(self.call.format, status)
+    }
+
     async fn run(&mut self) -> Result<(), Status> {
         let mut unsent = VecDeque::new();
         loop {
@@ -142,12 +157,24 @@ impl Stream {
                 self.failures = (0, Instant::now());
             }
             self.failures.0 += 1;
-            let is_rejected = matches!(&failure, Failure::Status(status) if status.code == Code::Unauthenticated);
-            if !self.upstream.is_temporary(link.as_ref().ok(), &failure) || self.forwards_rest.take() == Some(true) {
+            let (is_rejected, is_busy) = match &failure {
+                Failure::Status(status) => (status.code == Code::Unauthenticated, status.is_busy()),
+                _ => (false, false),
+            };
+            // Only the sidecar knows the revisions of quiet watches, so it waits out a limit for a stream that has started.
+            let continues =
+                if is_busy { self.started.is_none() } else { self.upstream.is_temporary(link.as_ref().ok(), &failure) };
+            if !continues || self.forwards_rest.take() == Some(true) {
                 return Err(status_of(failure));
             }
-            if self.failures.1.elapsed() > RETRY_FOR && (self.call.needs_leader || is_rejected) {
-                return Err(if is_rejected { status_of(failure) } else { Status::NO_LEADER });
+            if self.failures.1.elapsed() > RETRY_FOR {
+                self.upstream.warn_of_stream(self.call.method, &failure);
+                if is_rejected || is_busy {
+                    return Err(status_of(failure));
+                }
+                if self.call.needs_leader {
+                    return Err(Status::NO_LEADER);
+                }
             }
             unsent = self.session.resume()?.into();
             self.upstream.metrics.retries.inc();
@@ -182,7 +209,7 @@ impl Stream {
                 }
                 // If the member has ended the stream, its response has the reason.
                 Some(room) = async { sender.clone()?.reserve_owned().await.ok() }, if !unsent.is_empty() => {
-                    room.send(unsent.pop_front().expect("it is not empty"));
+                    room.send(next_frame(&mut unsent));
                 }
                 request = self.requests.next(), if unsent.is_empty() && !self.requests.has_ended => {
                     match self.accept(request) {
@@ -231,4 +258,14 @@ impl Stream {
         self.sink.send(bytes).await;
         Ok(Ok(()))
     }
+}
+
+/// Joins the first waiting requests.
+fn next_frame(unsent: &mut VecDeque<Bytes>) -> Bytes {
+    let mut frame = BytesMut::from(unsent.pop_front().unwrap_or_default());
+    while let Some(request) = unsent.front().filter(|request| frame.len() + request.len() <= FRAME_BYTES) {
+        frame.extend_from_slice(request);
+        unsent.pop_front();
+    }
+    frame.freeze()
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use annulus_api::header::KEYSPACE;
+use annulus_api::header::{BATCH_ENDS, KEYSPACE, PREFER};
 use annulus_etcd::messages::{Empty, MemberListResponse, StatusResponse};
 use annulus_etcd::{Code, Format, Method, Status};
 use annulus_http::Quota;
@@ -49,6 +49,7 @@ pub(super) struct Upstream {
     token: Mutex<(Option<HeaderValue>, Option<Instant>)>,
     /// Notified when a member has failed.
     failed: Notify,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl Upstream {
@@ -69,12 +70,14 @@ impl Upstream {
             keyspace: HeaderValue::from_str(keyspace.as_str()).expect("names are visible ASCII"),
             token: Mutex::default(),
             failed: Notify::new(),
+            warned_at: Mutex::default(),
         }
     }
 
     /// Returns the head of a request. It requires a leader, so that a member without a majority fails soon.
     pub(super) fn call(&self, path: &str, format: Format) -> Call {
-        let mut headers = HeaderMap::from_iter([(KEYSPACE, self.keyspace.clone())]);
+        let mut headers =
+            HeaderMap::from_iter([(KEYSPACE, self.keyspace.clone()), (PREFER, HeaderValue::from_static(BATCH_ENDS))]);
         headers.insert(format.leader_header(), HeaderValue::from_static("true"));
         headers.extend(self.authorization().map(|value| (AUTHORIZATION, value)));
         Call { path: path.to_owned(), format, headers }
@@ -111,7 +114,7 @@ impl Upstream {
         match failure {
             // The token has expired during a stream, or the member does not know its key yet.
             Failure::Status(status) if status.code == Code::Unauthenticated => true,
-            Failure::Status(status) if status.code != Code::Unavailable => false,
+            Failure::Status(status) if status.code != Code::Unavailable || status.is_busy() => false,
             _ => {
                 if link.is_some_and(|link| self.channel.abandon(link)) {
                     tracing::info!(cause = %failure, "continuing the calls of the etcd API at another member");
@@ -119,6 +122,15 @@ impl Upstream {
                 }
                 true
             }
+        }
+    }
+
+    /// Logs that a stream makes no progress. All streams together log once in [`RETRY_FOR`].
+    pub(super) fn warn_of_stream(&self, method: Method, cause: &Failure) {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_none_or(|at| at.elapsed() >= RETRY_FOR) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(call = method.name(), %cause, "a stream of the application can't continue");
         }
     }
 

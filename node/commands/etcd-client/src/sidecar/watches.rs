@@ -1,7 +1,7 @@
 //! The watches of one stream, with the revision from which each continues. This state machine does no I/O.
 //!
-//! It reads only the fields before the events. Members set the header of a response to the revision up to which the watch is
-//! complete, and they confirm new watches in the order of the requests.
+//! It reads only the fields before the events. The header of a response has the revision up to which the watch is complete, unless
+//! the member has [announced](annulus_api::header::BATCH_ENDS) an earlier one. Members confirm new watches in the order of the requests.
 //!
 //! # Why the sidecar chooses the ids, and requests progress
 //!
@@ -37,6 +37,8 @@ pub(super) struct Watches {
     wants_progress: bool,
     /// Whether the application has a part of a revision.
     is_in_fragments: bool,
+    /// The announced end of the next batch.
+    batch_end: Option<i64>,
     bytes: usize,
 }
 
@@ -65,6 +67,7 @@ impl Watches {
             next_id: 0,
             wants_progress: false,
             is_in_fragments: false,
+            batch_end: None,
             bytes: 0,
         }
     }
@@ -172,7 +175,12 @@ impl Session for Watches {
 
     fn response(&mut self, start: &Bytes) -> Result<Action, Status> {
         let (response, has_events) = fields_before_events(self.format, start).ok_or(Status::UNEXPECTED_OUTPUT)?;
-        let (id, next) = (response.watch_id, response.header.as_ref().map_or(0, |header| header.revision + 1));
+        let (id, revision) = (response.watch_id, response.header.as_ref().map_or(0, |header| header.revision));
+        if response.fragment && !has_events {
+            self.batch_end = Some(revision);
+            return Ok(Action::Skip);
+        }
+        let next = self.batch_end.take_if(|_| !response.fragment).unwrap_or(revision) + 1;
         let advance = |watch: &mut Watch| watch.request.start_revision = watch.request.start_revision.max(next);
         if response.created {
             return self.confirm(&response);
@@ -199,6 +207,7 @@ impl Session for Watches {
         if self.is_in_fragments {
             return Err(Status::new(Code::Unavailable, "the member failed within a large revision; watch again"));
         }
+        self.batch_end = None;
         for id in Vec::from_iter(self.watches.iter().filter(|(_, watch)| watch.has_ended).map(|(id, _)| *id)) {
             self.end(id);
         }

@@ -1,5 +1,7 @@
 //! Frames, JSON and damaged requests.
 
+use std::io::Read;
+
 use proptest::collection::vec;
 use proptest::prelude::{any, proptest};
 use proptest::sample::{Index, select};
@@ -19,6 +21,21 @@ fn split(format: Format, body: &[u8], part_bytes: usize) -> Result<Vec<Bytes>, S
         }
     }
     Ok(messages)
+}
+
+#[test]
+fn gzip_is_unpacked_up_to_the_limit_of_a_frame() {
+    let frame = |packed: &[u8]| [&[1][..], &u32::try_from(packed.len()).unwrap().to_be_bytes(), packed].concat();
+    let pack = |message: &[u8]| {
+        let mut packed = Vec::new();
+        flate2::bufread::GzEncoder::new(message, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
+        packed
+    };
+    let body = [frame(&pack(b"first")), vec![0, 0, 0, 0, 1, b'b'], frame(&pack(b""))].concat();
+    assert_eq!(split(Format::Grpc, &body, 3).unwrap(), ["first", "b", ""]);
+    assert_eq!(split(Format::Grpc, &frame(&pack(&vec![0; 3 << 20])), 1000), Err(Status::TOO_LARGE));
+    assert_eq!(split(Format::Grpc, &frame(b"snappy"), 3), Err(Status::COMPRESSED));
+    assert_eq!(split(Format::Grpc, &frame(&pack(b"first")[..20]), 3).unwrap_err().code, Code::InvalidArgument);
 }
 
 #[test]

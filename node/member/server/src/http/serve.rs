@@ -12,11 +12,10 @@ use annulus_api::route::{Right, Route};
 use annulus_http::event_stream::EventSource;
 use annulus_http::response::Response;
 use annulus_http::server::{Accepted, OnRejected, Server};
-use annulus_http::{Connection, Exchange, Kind, Listener, Problem, Sockets, upload};
+use annulus_http::{Connection, Exchange, Kind, Listener, Problem, RequestBody, Sockets, upload};
 use futures_util::future::{join, select};
 use http::request::Parts;
 use http::{Method, Request};
-use hyper::body::Incoming;
 use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
@@ -137,10 +136,11 @@ impl<R: Router + 'static> Edge<R> {
         let Ok(Ok((accepted, transport))) = opened else { return };
         let accepted = if self.port == Port::Client { accepted.with_grpc() } else { accepted };
         let gate = Rc::new(Gate::new(self.port, transport));
-        let handler = |connection: Arc<Connection>, request: Request<Incoming>| {
+        let handler = |connection: Arc<Connection>, request: Request<RequestBody>| {
             let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
             timing::scope(async move {
-                Ok(match annulus_etcd::Method::of(request.uri().path()).filter(|_| edge.port == Port::Client) {
+                let uri = request.uri();
+                Ok(match annulus_etcd::Method::of(uri.path(), uri.query()).filter(|_| edge.port == Port::Client) {
                     Some((method, format)) => {
                         Box::pin(etcd::serve::respond(&edge, &gate, &connection, method, format, request)).await
                     }
@@ -153,7 +153,7 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     /// Responds to one request of a connection.
-    async fn respond(&self, gate: &Rc<Gate>, connection: &Connection, request: Request<Incoming>) -> Response {
+    async fn respond(&self, gate: &Rc<Gate>, connection: &Connection, request: Request<RequestBody>) -> Response {
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
         let route = Route::of(self.port.into(), parts.uri.path());
@@ -186,7 +186,7 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     /// Calls the handler if the request is admitted. Writes admin actions, and the handler's denials, to the audit log.
-    async fn admit_and_handle(&self, received: &Received<'_>, body: &mut Incoming) -> Result<Response, Problem> {
+    async fn admit_and_handle(&self, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
         let Received { gate, connection, exchange, visit, route, parts, headers } = *received;
         let right = Target::Route(route).right(&parts.method);
         let identify = |policy: &InEffect| {
@@ -251,7 +251,7 @@ impl<R: Router + 'static> Edge<R> {
         Ok(())
     }
 
-    async fn handle(&self, received: &Received<'_>, body: &mut Incoming) -> Result<Response, Problem> {
+    async fn handle(&self, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
         let Received { exchange, visit, route, parts, headers, .. } = *received;
         let caller = visit.caller();
         match route {

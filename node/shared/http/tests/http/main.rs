@@ -1,4 +1,5 @@
 //! Tests of the server over loopback connections.
 
+mod bursts;
 mod http2;
 mod malformed;

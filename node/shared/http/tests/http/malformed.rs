@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_http::server::Accepted;
-use annulus_http::{Connection, Exchange, Memory, Quota, Stream, Timeouts, response, upload};
+use annulus_http::{Connection, Exchange, Memory, Quota, RequestBody, Stream, Timeouts, response, upload};
 use http::{Request, StatusCode};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioExecutor;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,7 +22,7 @@ async fn send(bytes: &str) -> String {
     let accepted = Accepted::new(Stream::Tcp(listener.accept().await.unwrap().0));
     let timeouts = Timeouts { header: TIMEOUT, write: TIMEOUT, idle: TIMEOUT, linger: TIMEOUT };
     let (_stop, stopped) = watch::channel(false);
-    let handler = async |connection: Arc<Connection>, request: Request<Incoming>| {
+    let handler = async |connection: Arc<Connection>, request: Request<RequestBody>| {
         let exchange = Exchange::new(&connection, &request);
         let memory = Memory { quota: Quota::new(1000, Gauge::default()), server: "test" };
         let limits = upload::Limits { bytes: 1000, memory: &memory, timeout: TIMEOUT };

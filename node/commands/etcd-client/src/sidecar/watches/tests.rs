@@ -57,6 +57,20 @@ impl Watches {
 }
 
 #[test]
+fn a_watch_that_catches_up_continues_after_its_batch_and_not_after_the_header() {
+    for format in FORMATS {
+        let mut watches = Watches::with_two(format);
+        let announcement = |revision| WatchResponse { fragment: true, ..response(1, revision) };
+        assert_eq!(watches.receive(&announcement(12)), Action::Skip);
+        watches.receive(&WatchResponse { fragment: true, ..events(1, 90) });
+        assert_eq!(watches.receive(&events(1, 90)), Action::Forward);
+        watches.receive(&events(0, 91));
+        watches.receive(&announcement(14));
+        assert_eq!(watches.resumed(), ["0 from 92", "1 from 13"]);
+    }
+}
+
+#[test]
 fn each_watch_continues_after_its_last_revision() {
     for format in FORMATS {
         let mut watches = Watches::with_two(format);

@@ -3,9 +3,8 @@
 use annulus_api::Id;
 use annulus_api::admin::{Bootstrap, Bootstrapped, Status};
 use annulus_core::map::{Map, Member, MemberState};
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use crate::http::protocol::json::{from_json, respond};
 use crate::http::protocol::query;
@@ -45,7 +44,11 @@ pub(crate) fn status<R: Router>(edge: &Edge<R>) -> Response {
 }
 
 /// Creates the first map of a store. The same request may be repeated, and a different one gets a conflict.
-pub(crate) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn post<R: Router>(
+    edge: &Edge<R>,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let limit = edge.resources.limits.max_admin_body_bytes;
     let (body, _reservation) = edge.resources.read_body(body, limit).await?;

@@ -13,11 +13,10 @@ use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{self, Command, Failure, KEYSPACE_LEVEL, Output, Read, Request, Status};
 use annulus_files::units::{write_duration, write_size};
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use annulus_types::keyspace::{HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, Settings};
 use http::Method;
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::all_partitions::{deadline, to_all};
 use crate::http::protocol::deadline::time_left;
@@ -53,7 +52,11 @@ pub(crate) async fn list<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Res
 }
 
 /// Handles all methods for one keyspace.
-pub(crate) async fn handle<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn handle<R: Router>(
+    edge: &Edge<R>,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Result<Response, Problem> {
     let deadline = deadline(edge, parts.uri.query())?;
     let name: Name = query::segment(Route::AdminKeyspace.parameter(parts.uri.path()))?.parse().map_err(invalid)?;
     let KeyspaceSettings { quota_bytes, history_ms } = match parts.method {

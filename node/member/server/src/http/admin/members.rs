@@ -15,11 +15,10 @@ use annulus_core::lane::Changed;
 use annulus_core::map::command::{check_desired, check_factor};
 use annulus_core::map::{Command, Desired, Error, MAX_REPLICATION_FACTOR, Map, MemberState, RESIZE_LEVEL};
 use annulus_core::recovery::number_of;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::map_group;
 use crate::http::protocol::headers::Headers;
@@ -41,7 +40,7 @@ pub(crate) async fn put<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     headers.operator_fence()?;
@@ -64,7 +63,7 @@ pub(crate) async fn put_replication_factor<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     headers.operator_fence()?;

@@ -10,10 +10,9 @@ use annulus_core::map::level::INSIGHT_LEVEL;
 use annulus_core::map::policy::{NAMED_KEYSPACE_LEVEL, Outcome, POLICY_LEVEL, Record, Replace};
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use bytes::Bytes;
 use http::request::Parts;
-use hyper::body::Incoming;
 use tokio::task::spawn_blocking;
 
 use super::map_group;
@@ -64,7 +63,7 @@ pub(crate) async fn put<R: Router>(
     caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let fence = headers.operator_fence()?;

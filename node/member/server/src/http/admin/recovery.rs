@@ -10,9 +10,8 @@ use annulus_api::recovery::{
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::recovery::{Loss, Request, number_of, remains};
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use crate::http::protocol::json::{from_json, respond, to_json};
 use crate::http::protocol::query;
@@ -43,7 +42,11 @@ pub(crate) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Resp
 }
 
 /// Recovers the store.
-pub(crate) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn post<R: Router>(
+    edge: &Edge<R>,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
     let give_up: BTreeSet<MemberId> =
@@ -64,7 +67,11 @@ pub(crate) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut In
 }
 
 /// Executes a step that the coordinator has sent.
-pub(crate) async fn step<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn step<R: Router>(
+    edge: &Edge<R>,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
     let request = Request::decode(body).map_err(|error| Problem::new(Kind::MalformedRequest, error.to_string()))?;

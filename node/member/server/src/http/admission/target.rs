@@ -28,10 +28,10 @@ impl Target {
 
     /// Whether the request must wait while the member does not know the policy.
     pub(super) fn needs_policy(self, method: &http::Method) -> bool {
-        use annulus_etcd::Method::{Health, Version};
+        use annulus_etcd::Method::{Health, HealthWatch, Probe, Version};
         match self {
             Self::Route(route) => route != Route::AdminStatus && self.right(method) != Right::None,
-            Self::Etcd(call) => !matches!(call, Health | Version),
+            Self::Etcd(call) => !matches!(call, Health | HealthWatch | Probe | Version),
         }
     }
 
@@ -55,13 +55,13 @@ impl Target {
 
     /// Whether the request is the load of an application, and not that of an administrator or a monitor.
     pub(super) fn is_load(self) -> bool {
-        use annulus_etcd::Method::{Health, Other, Version};
+        use annulus_etcd::Method::{Health, HealthWatch, Other, Probe, Version};
         match self {
             Self::Route(Route::Ring | Route::Top | Route::Usage | Route::Slow | Route::Audit | Route::Overview) => {
                 false
             }
             Self::Route(route) => route.is_v1(),
-            Self::Etcd(method) => !matches!(method, Health | Version | Other),
+            Self::Etcd(method) => !matches!(method, Health | HealthWatch | Probe | Version | Other),
         }
     }
 

@@ -12,13 +12,12 @@ use annulus_core::partition::keyspace::{
 };
 use annulus_core::partition::restore::LAST_STEP;
 use annulus_http::response::empty;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use annulus_types::keyspace::{HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, Settings};
 use annulus_types::keyspace_record::{Entry, Origin, Row};
 use annulus_types::record::Record;
 use http::request::Parts;
 use http::{Method, StatusCode};
-use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use super::records::{page_with_start, read_start};
@@ -37,7 +36,7 @@ pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     name: &str,
     parts: &Parts,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let (name, query) = (name.parse::<Name>().map_err(|error| query::invalid("name", error))?, parts.uri.query());
     let load = match parts.method {
@@ -86,7 +85,7 @@ pub(super) async fn read_rows<R: Router>(
     edge: &Edge<R>,
     name: &str,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let name = name.parse::<Name>().map_err(|error| query::invalid("name", error))?;
     let [id, timeout] = query::parameters(query, ["id", "timeout"])?;

@@ -12,10 +12,9 @@ mod shared;
 
 use annulus_api::route::Route;
 use annulus_core::partition::moment::MOMENT_LEVEL;
-use annulus_http::{Problem, Response};
+use annulus_http::{Problem, RequestBody, Response};
 use http::Method;
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::reads::moment_reads::parse_id;
 use super::state::edge::Edge;
@@ -26,7 +25,7 @@ pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     route: Route,
     parts: &Parts,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     edge.check_level(MOMENT_LEVEL, &format!("`{}`", route.path())).await?;
     let (query, id) = (parts.uri.query(), || parse_id("id", route.parameter(parts.uri.path())));

@@ -10,10 +10,9 @@ use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::moment::{Coordinator, Created, Failure, Parameters, Requests};
 use annulus_core::partition::moment::{self, Command, Moment, Read, Request};
 use annulus_http::response::empty;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use futures_util::future::join_all;
 use http::StatusCode;
-use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::shared::{fractional_ms, leader_addresses, problem_of, read_json};
@@ -31,7 +30,7 @@ const MAX_MOMENTS: u32 = 16;
 /// Range of the random delay between attempts, in milliseconds. Writes catch up, and two members stop interrupting each other.
 const RETRY_DELAY_MS: std::ops::Range<u64> = 20..80;
 
-async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut Incoming) -> Result<u64, Problem> {
+async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut RequestBody) -> Result<u64, Problem> {
     let keep_ms = read_json::<_, Keep>(edge, body).await?.keep_ms.unwrap_or(DEFAULT_KEEP_MS);
     if (1..=MAX_KEEP_MS).contains(&keep_ms) {
         return Ok(keep_ms);
@@ -44,7 +43,7 @@ async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut Incoming) -> Result<
 pub(super) async fn create<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let (deadline, keep_ms) = (deadline(edge, query)?, read_keep_ms(edge, body).await?);
     let max_moments = if edge.port == Port::Admin { MAX_MOMENTS } else { MAX_CLIENT_MOMENTS };
@@ -180,7 +179,7 @@ pub(super) async fn keep<R: Router>(
     edge: &Edge<R>,
     id: MomentId,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let (deadline, keep_ms) = (deadline(edge, query)?, read_keep_ms(edge, body).await?);
     let replies = to_all(edge, deadline, |_| Operation::Moment(Request::Change(Command::Keep { id, keep_ms }))).await?;

@@ -14,12 +14,11 @@ use annulus_api::backup::BackupPart;
 use annulus_backup::{Error, Location, Part, Repository, Section, Started};
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_core::partition::moment::{Read, RecordsQuery};
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use annulus_types::record::Record;
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 use futures_util::stream::unfold;
-use hyper::body::Incoming;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -42,7 +41,7 @@ type Page = Option<Vec<Record>>;
 pub(super) async fn write<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(query, [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;

@@ -11,14 +11,13 @@ use annulus_core::partition::moment::{self, Read, RecordsQuery, Request};
 use annulus_core::partition::restore::VERSION_GAP;
 use annulus_core::partition::{Consistency, MAX_KEY_BYTES};
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use annulus_types::record::{self, Record};
 use annulus_types::tally::Tally;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::HeaderValue;
-use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
 use super::shared::problem_of;
@@ -64,7 +63,7 @@ pub(super) async fn of_keyspaces<R: Router>(
     edge: &Edge<R>,
     id: MomentId,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     edge.check_level(KEYSPACE_LEVEL, "a backup of keyspaces").await?;
     let [partition, since, timeout] = query::parameters(query, ["partition", "since", "timeout"])?;
@@ -77,7 +76,7 @@ pub(super) async fn of_keyspaces<R: Router>(
 }
 
 /// Reads the start of a page from a body.
-pub(super) async fn read_start<R: Router>(edge: &Edge<R>, body: &mut Incoming) -> Result<Bytes, Problem> {
+pub(super) async fn read_start<R: Router>(edge: &Edge<R>, body: &mut RequestBody) -> Result<Bytes, Problem> {
     let (from, _reservation) = edge.resources.read_body(body, MAX_START_BYTES).await?;
     let invalid =
         |_| Problem::new(Kind::MalformedRequest, "the body must be empty, or the start from the previous page");

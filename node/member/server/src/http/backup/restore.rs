@@ -16,11 +16,10 @@ use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status};
 use annulus_http::response::empty;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use annulus_types::record::{self, MAX_LIST_BYTES, Record};
 use futures_util::future::try_join_all;
 use http::StatusCode;
-use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use super::keyspace_loads;
@@ -92,7 +91,7 @@ pub(super) async fn get<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Resul
 pub(super) async fn begin<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let deadline = deadline(edge, query)?;
     let RestoreBegin { id, time_ms } = read_json(edge, body).await?;
@@ -127,7 +126,7 @@ pub(super) async fn begin<R: Router>(
 pub(super) async fn load<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [id, step, keyspace, timeout] = query::parameters(query, ["id", "step", "keyspace", "timeout"])?;
     let (id, step, deadline) = (number("id", id)?, number("step", step)?, Instant::now() + edge.timeout(timeout)?);
@@ -159,7 +158,7 @@ pub(super) async fn load<R: Router>(
 pub(super) async fn finish<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let deadline = deadline(edge, query)?;
     let RestoreFinish { id, highest_version } = read_json(edge, body).await?;

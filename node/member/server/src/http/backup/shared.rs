@@ -6,8 +6,7 @@ use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::restore::VERSION_GAP;
-use annulus_http::{Kind, Problem};
-use hyper::body::Incoming;
+use annulus_http::{Kind, Problem, RequestBody};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +54,7 @@ pub(super) fn number(name: &'static str, text: Option<&str>) -> Result<u64, Prob
 /// Reads a small JSON body. An empty body counts as an object without fields.
 pub(super) async fn read_json<R: Router, T: DeserializeOwned>(
     edge: &Edge<R>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<T, Problem> {
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     from_json(if body.is_empty() { b"{}" } else { &body })

@@ -25,6 +25,7 @@ use crate::http::admission::caller::KeyspaceAccess;
 use crate::http::admission::gate::Gate;
 use crate::http::protocol::deadline::time_left;
 use crate::http::state::edge::Edge;
+use crate::http::state::returned_revisions::State;
 use crate::router::{Leadership, Router};
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -36,6 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A call that requires a leader tolerates an election of this number of checks.
 const LEADER_CHECKS: u32 = 40;
 const LEADER_INTERVAL: Duration = Duration::from_millis(50);
+/// Time for which a read that needs no leader waits for one.
+const OPTIONAL_LEADER_WAIT: Duration = Duration::from_secs(1);
 
 /// A call whose caller may read its keyspace.
 pub(super) struct Call<R> {
@@ -52,12 +55,27 @@ pub(super) struct Call<R> {
     identity: u64,
 }
 
-/// One of the long calls of a connection.
-pub(super) struct Place(Rc<Gate>);
+/// A part of the limit on the long calls of a connection.
+pub(super) struct Place {
+    gate: Rc<Gate>,
+    calls: u32,
+}
+
+impl Place {
+    pub(super) fn take(gate: &Rc<Gate>, calls: u32) -> Result<Self, Status> {
+        if gate.long_calls.get() + calls > MAX_LONG_CALLS {
+            let text =
+                format!("the limit is {MAX_LONG_CALLS} streams and waiting calls for one connection; open another one");
+            return Err(Status::busy(&text));
+        }
+        gate.long_calls.update(|taken| taken + calls);
+        Ok(Self { gate: Rc::clone(gate), calls })
+    }
+}
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.0.long_calls.update(|calls| calls - 1);
+        self.gate.long_calls.update(|taken| taken - self.calls);
     }
 }
 
@@ -127,7 +145,12 @@ impl<R: Router> Call<R> {
         }
         let copy =
             (self.creates || matches!(request, Request::Read(_, _, Consistency::Stale))).then(|| request.clone());
-        let mut response = self.send(request, self.timeout()).await?;
+        let mut response = match request {
+            Request::Read(_, read @ (Read::Txn(_) | Read::Status), Consistency::Stale) => {
+                Box::pin(self.read_at_any_replica(read)).await?
+            }
+            request => self.send(request, self.timeout()).await?,
+        };
         if let (Err(Failure::NoKeyspace), Some(request)) = (&response.result, copy) {
             response = Box::pin(self.send_to_new_keyspace(request)).await?;
         }
@@ -151,10 +174,51 @@ impl<R: Router> Call<R> {
     }
 
     async fn send(&self, request: Request, timeout: Duration) -> Result<keyspace::Response, Status> {
+        let is_for_leader = !matches!(request, Request::Read(_, _, Consistency::Stale));
         match self.edge.router.submit(self.group, Operation::Keyspace(request), timeout).await {
-            Reply::Keyspace(response) => Ok(response),
+            Reply::Keyspace(response) => {
+                self.edge.resources.returned_revisions.note(self.identity, &response.header, is_for_leader);
+                Ok(response)
+            }
             reply => Err(errors::of_reply(&self.edge.resources, &reply)),
         }
+    }
+
+    /// Serves a read that needs no leader. Keys still come from the leader if the replica lacks a revision that this member has returned.
+    async fn read_at_any_replica(&self, read: Read) -> Result<keyspace::Response, Status> {
+        let (revisions, is_status) = (&self.edge.resources.returned_revisions, matches!(read, Read::Status));
+        let request = |read: &Read, consistency| Request::Read(self.name.clone(), read.clone(), consistency);
+        // Sidecars require a leader. Their applications may have seen revisions of other members.
+        if self.requires_leader && !is_status {
+            return self.send(request(&read, Consistency::Linearizable), self.timeout()).await;
+        }
+        if (is_status || !revisions.get(self.identity).is_confirmed) && !self.is_leaderless() {
+            let wait = OPTIONAL_LEADER_WAIT.min(self.timeout() / 2);
+            match self.send(request(&Read::Status, Consistency::Linearizable), wait).await {
+                Ok(response) if is_status => return Ok(response),
+                _ => {}
+            }
+        }
+        let returned = revisions.get(self.identity).state;
+        let response = self.send(request(&read, Consistency::Stale), self.timeout()).await?;
+        if is_status || State::from(&response.header) >= returned {
+            return Ok(response);
+        }
+        let response = self.send(request(&read, Consistency::Linearizable), self.timeout()).await?;
+        if State::from(&response.header) < returned {
+            revisions.forget(self.identity, returned);
+        }
+        Ok(response)
+    }
+
+    /// Records a header that did not come from [`Self::submit`], before the client sees it.
+    pub(super) fn note_returned(&self, header: &Header) {
+        self.edge.resources.returned_revisions.note(self.identity, header, false);
+    }
+
+    /// Returns an error as the client must get it.
+    pub(super) fn report(&self, status: Status) -> Status {
+        errors::report(&self.edge, self.credentials.method, self.format, status)
     }
 
     /// Repeats a request that had no effect, because the keyspace must be created or has not reached the replica.
@@ -210,12 +274,14 @@ impl<R: Router> Call<R> {
         Ok(())
     }
 
-    async fn check_leader(&self) -> Result<(), Status> {
+    fn is_leaderless(&self) -> bool {
         let router = &self.edge.router;
-        let is_leaderless =
-            || router.map().is_none_or(|map| router.leadership(&map, self.group) == Leadership::Leaderless);
+        router.map().is_none_or(|map| router.leadership(&map, self.group) == Leadership::Leaderless)
+    }
+
+    async fn check_leader(&self) -> Result<(), Status> {
         for _ in 0..LEADER_CHECKS {
-            if !self.requires_leader || !is_leaderless() {
+            if !self.requires_leader || !self.is_leaderless() {
                 return Ok(());
             }
             sleep(LEADER_INTERVAL).await;
@@ -241,14 +307,7 @@ impl<R: Router> Call<R> {
 
     /// Counts the call as a long one of its connection.
     pub(super) fn occupy(&self) -> Result<Place, Status> {
-        let gate = &self.credentials.gate;
-        if gate.long_calls.get() >= MAX_LONG_CALLS {
-            let text =
-                format!("the limit is {MAX_LONG_CALLS} streams and waiting calls for one connection; open another one");
-            return Err(Status::new(Code::ResourceExhausted, text));
-        }
-        gate.long_calls.update(|calls| calls + 1);
-        Ok(Place(Rc::clone(gate)))
+        Place::take(&self.credentials.gate, 1)
     }
 }
 

@@ -16,8 +16,10 @@ use crate::http::admission::Identity;
 use crate::http::admission::caller::{Caller, KeyspaceAccess};
 use crate::http::admission::gate::{Gate, Rejected};
 use crate::http::admission::target::Target;
+use crate::http::state::edge::Edge;
 use crate::http::state::port::Port;
 use crate::http::state::resources::Resources;
+use crate::router::Router;
 use crate::security::InEffect;
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
@@ -28,7 +30,7 @@ const BEARER: &[u8] = b"bearer ";
 pub(super) struct Credentials {
     pub(super) gate: Rc<Gate>,
     source: Option<SocketAddr>,
-    method: Method,
+    pub(super) method: Method,
     /// The token as the gate expects it, or empty.
     authorization: Bytes,
     /// The keyspace that the call names.
@@ -49,12 +51,18 @@ impl Credentials {
         let are_missing =
             self.authorization.is_empty() && !self.gate.has_certificate() && policy.clients != Clients::Open;
         match self.method {
-            Method::Health => {}
+            Method::Health | Method::HealthWatch | Method::Probe => {}
             Method::Version | Method::Authenticate | Method::Other => self.gate.check_transport(policy)?,
             Method::MemberList if are_missing => self.gate.check_transport(policy)?,
             _ => {
                 let caller = self.gate.identify_strictly(policy, &self.authorization)?;
-                return Ok(Identity { keyspace: Some(self.keyspace(policy, &caller)?), caller });
+                return match self.keyspace(policy, &caller) {
+                    // `etcdctl endpoint health` lists the alarms, also for an administrator without a keyspace.
+                    Err(_) if self.method == Method::Alarm && self.named.is_none() => {
+                        Ok(Identity { keyspace: None, caller })
+                    }
+                    keyspace => Ok(Identity { keyspace: Some(keyspace?), caller }),
+                };
             }
         }
         Ok(Identity { caller: Rc::new(Caller::anonymous(false)), keyspace: None })
@@ -64,6 +72,14 @@ impl Credentials {
     pub(super) fn current_keyspace(&self, resources: &Resources) -> Result<KeyspaceAccess, Status> {
         let caller = self.caller(resources)?;
         self.keyspace(&resources.security.in_effect(), &caller).map_err(|rejected| self.reject(resources, rejected))
+    }
+
+    /// Returns the keyspace of a probe, if it has valid credentials or needs none.
+    pub(super) fn keyspace_if_any<R: Router>(&self, edge: &Edge<R>) -> Option<Name> {
+        let security = &edge.resources.security;
+        let policy = (!security.awaits_policy(|| edge.router.map())).then(|| security.in_effect())?;
+        let caller = self.gate.identify_strictly(&policy, &self.authorization).ok()?;
+        self.keyspace(&policy, &caller).ok().map(|access| access.name)
     }
 
     /// Checks the password of `Authenticate`, which is a token.

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use annulus_etcd::{Format, MAX_JSON_BYTES, Message, Splitter, Status};
 use annulus_http::upload::Pace;
-use annulus_http::{Kind, Problem, Reservation};
+use annulus_http::{BodyError, Kind, Problem, RequestBody, Reservation};
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use tokio::time::timeout_at;
 
 use super::errors;
@@ -19,7 +18,7 @@ pub(super) struct Requests {
     resources: Arc<Resources>,
     format: Format,
     /// `None` after its end.
-    body: Option<Incoming>,
+    body: Option<RequestBody>,
     /// The message of a call that has one, after it has arrived.
     whole: Option<Bytes>,
     splitter: Splitter,
@@ -36,11 +35,13 @@ impl Requests {
     pub(super) fn streamed(
         resources: &Arc<Resources>,
         format: Format,
-        body: Incoming,
+        body: RequestBody,
         limit: usize,
     ) -> Result<Self, Status> {
         let memory = resources.memory.quota.take(0).ok_or_else(|| errors::out_of_memory(resources))?;
-        Ok(Self { body: Some(body), limit, ..Self::new(resources, format, memory) })
+        let mut requests = Self { body: Some(body), limit, ..Self::new(resources, format, memory) };
+        requests.splitter.limit_unpacked(limit);
+        Ok(requests)
     }
 
     /// Reads the messages from a complete JSON body.
@@ -79,6 +80,8 @@ impl Requests {
         loop {
             if self.whole.is_none() {
                 self.whole = self.splitter.pop()?;
+                // A compressed message has grown.
+                self.reserve(self.whole.as_ref().map_or(0, Bytes::len).saturating_sub(self.memory.amount()))?;
             }
             if self.whole.is_some() && self.splitter.buffered() > 0 {
                 return Err(Status::invalid("this call accepts only one request"));
@@ -119,7 +122,11 @@ impl Requests {
             }
             None => body.frame().await,
         };
-        match frame.transpose().map_err(|_| incomplete())?.and_then(|frame| frame.into_data().ok()) {
+        let unreadable = |error| match error {
+            BodyError::Backlog => Status::busy(&error.to_string()),
+            BodyError::Connection(_) => incomplete(),
+        };
+        match frame.transpose().map_err(unreadable)?.and_then(|frame| frame.into_data().ok()) {
             Some(part) if splitter.buffered() + part.len() > self.limit => {
                 return Err(errors::of_problem(
                     resources,

@@ -24,9 +24,14 @@ impl Responses {
 
     /// Sends encoded responses, or a part of one, if the caller still has access.
     pub(super) async fn send_part(&self, part: Bytes) -> Result<(), Status> {
+        self.send_start(part, 0).await
+    }
+
+    /// Sends a part, and announces the length of the rest of its response.
+    pub(super) async fn send_start(&self, part: Bytes, following_bytes: usize) -> Result<(), Status> {
         self.ready().await;
         (self.check_access)()?;
-        self.sink.send(part).await;
+        self.sink.send_start(part, following_bytes).await;
         Ok(())
     }
 }
@@ -58,7 +63,7 @@ where
             status = call.interrupted() => Err(status),
             result = producing => result,
         };
-        match (format, result) {
+        match (format, result.map_err(|status| call.report(status))) {
             (Format::Grpc, Ok(())) => drop(trailers.send(success_trailers())),
             (Format::Grpc, Err(status)) => drop(trailers.send(status.to_trailers())),
             (Format::Json, Ok(())) => {}

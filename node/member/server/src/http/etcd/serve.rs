@@ -4,16 +4,15 @@ use std::rc::Rc;
 
 use annulus_etcd::messages::Empty;
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
-use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, Response, upload};
+use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, RequestBody, Response, upload};
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::request::Parts;
 use http::{Request, Version};
-use hyper::body::Incoming;
 
 use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
-use super::{cluster, concurrency, errors, kv, lease, watch};
+use super::{cluster, concurrency, errors, health, kv, lease, watch};
 use crate::http::admission::admit;
 use crate::http::admission::gate::Gate;
 use crate::http::admission::target::Target;
@@ -33,7 +32,7 @@ struct Received<'a, R> {
     parts: &'a Parts,
     visit: &'a Visit<'a>,
     /// `None` after it is read, or passed to [`Requests`].
-    body: Option<Incoming>,
+    body: Option<RequestBody>,
 }
 
 /// Responds to one call.
@@ -43,7 +42,7 @@ pub(crate) async fn respond<R: Router>(
     connection: &Connection,
     method: Method,
     format: Format,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Response {
     let exchange = Exchange::new(connection, &request);
     let (parts, body) = request.into_parts();
@@ -51,6 +50,8 @@ pub(crate) async fn respond<R: Router>(
     let visit = Visit::new(edge, Target::Etcd(method), &parts, connection.source());
     let mut received = Received { edge, method, format, parts: &parts, visit: &visit, body: Some(body) };
     let result = received.handle(credentials, &exchange).await;
+    let is_busy = result.as_ref().is_err_and(Status::is_busy);
+    let result = result.map_err(|status| errors::report(edge, method, received.format, status));
     let is_http1_watch = matches!(method, Method::Watch | Method::Observe) && received.parts.version < Version::HTTP_2;
     if is_http1_watch
         && result.is_ok()
@@ -59,9 +60,8 @@ pub(crate) async fn respond<R: Router>(
         connection.replace_place(place);
     }
     let http_status = result.as_ref().map_or_else(|status| status.code.http().0, |response| response.status().as_u16());
-    let is_overloaded = result.as_ref().is_err_and(|status| *status == Status::TOO_MANY_REQUESTS);
     let mut response = result.unwrap_or_else(|status| status.to_response(received.format, method).map(Body::from));
-    if is_overloaded {
+    if is_busy {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
     let mut closes = exchange.fault().is_some();
@@ -101,6 +101,7 @@ impl<R: Router> Received<'_, R> {
                 kv::handle(&call, self.visit, method, &mut requests, exchange).await
             }
             // Boxed, because a future is as large as its largest handler.
+            Method::Watch => Box::pin(watch::session::handle(call, requests, &self.parts.headers)).await,
             _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
         }
     }
@@ -115,7 +116,7 @@ impl<R: Router> Received<'_, R> {
                 "gRPC needs HTTP/2 and the type `application/grpc`; JSON has the paths below /v3/",
             ));
         }
-        let is_probe = self.format == Format::Json && matches!(self.method, Method::Health | Method::Version);
+        let is_probe = self.method.is_get(self.format);
         let expected = if is_probe { http::Method::GET } else { http::Method::POST };
         if *method == expected || (is_probe && *method == http::Method::HEAD) || self.method == Method::Other {
             return Ok(());
@@ -133,9 +134,15 @@ impl<R: Router> Received<'_, R> {
         if method == Method::Authenticate {
             return cluster::authenticate(edge, &credentials, format, requests.only().await?);
         }
+        if method == Method::Alarm {
+            return cluster::no_alarms(format, &requests.only().await?);
+        }
         let Empty {} = requests.only().await?;
         match method {
-            Method::Health => Ok(cluster::health(edge, format)),
+            Method::Health if format == Format::Grpc => Ok(health::check(edge)),
+            Method::Health => Ok(health::health(edge, &credentials, &self.parts.uri).await),
+            Method::HealthWatch => health::watch(edge, &credentials),
+            Method::Probe => health::probe(edge, &self.parts.uri),
             Method::Version => Ok(cluster::version()),
             _ => cluster::anonymous_members(self.parts, format, credentials.gate.is_tls()),
         }
@@ -183,7 +190,6 @@ async fn handle_other<R: Router>(
             let Empty {} = requests.only().await?;
             lease::list(&call, &mut requests).await
         }
-        Method::Watch => watch::session::handle(call, requests).await,
         Method::Lock
         | Method::Unlock
         | Method::Campaign
@@ -191,10 +197,7 @@ async fn handle_other<R: Router>(
         | Method::Leader
         | Method::Observe
         | Method::Resign => concurrency::handle(call, method, requests).await,
-        Method::Alarm => {
-            cluster::check_alarm(&requests.only().await?)?;
-            cluster::describe(&call, method, is_tls).await
-        }
+        Method::Alarm => cluster::alarm(&call, &requests.only().await?).await,
         Method::MemberList | Method::Status | Method::AuthStatus | Method::Defragment => {
             let Empty {} = requests.only().await?;
             cluster::describe(&call, method, is_tls).await

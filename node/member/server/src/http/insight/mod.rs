@@ -22,9 +22,8 @@ mod usage;
 mod view;
 
 use annulus_api::route::Route;
-use annulus_http::{Problem, Response};
+use annulus_http::{Problem, RequestBody, Response};
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::admission::visit::Visit;
 use super::state::edge::Edge;
@@ -36,7 +35,7 @@ pub(super) async fn handle<R: Router>(
     visit: &Visit<'_>,
     route: Route,
     parts: &Parts,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let (view, query) = (view::View::new(visit), parts.uri.query());
     match route {

@@ -4,8 +4,7 @@ use annulus_api::Id;
 use annulus_api::overview::{BackupFinished, LastBackup, MemberReport, Overview, OverviewMember};
 use annulus_core::map::Member;
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
-use hyper::body::Incoming;
+use annulus_http::{Kind, Problem, RequestBody, Response};
 
 use super::gather::{QUICK, ask_all};
 use super::question::Question;
@@ -43,7 +42,7 @@ async fn gather<R: Router>(edge: &Edge<R>) -> Result<Overview, Problem> {
 pub(super) async fn put_last_backup<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(query, [])?;
     let BackupFinished { id } = from_json(&edge.resources.read_body(body, MAX_BODY_BYTES).await?.0)?;

@@ -6,9 +6,8 @@ use std::time::Duration;
 use annulus_api::overview::{LastBackup, MemberReport};
 use annulus_core::id::MemberId;
 use annulus_http::response::content;
-use annulus_http::{Kind, Problem, Response};
+use annulus_http::{Kind, Problem, RequestBody, Response};
 use bytes::Bytes;
-use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -55,7 +54,7 @@ pub(super) enum Question {
 pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     query: Option<&str>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(query, [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;

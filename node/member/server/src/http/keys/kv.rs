@@ -12,12 +12,11 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::listing::in_moment;
 use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write};
 use annulus_http::response::empty;
-use annulus_http::{Body, Kind, Problem, Response};
+use annulus_http::{Body, Kind, Problem, RequestBody, Response};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderValue};
 use http::request::Parts;
 use http::{Method, StatusCode};
-use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use crate::activity::top::List;
@@ -40,7 +39,7 @@ pub(crate) async fn handle<R: Router>(
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let key = query::key(Route::Key.parameter(parts.uri.path()))?;
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
@@ -90,7 +89,7 @@ async fn put<R: Router>(
     key: Key,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let [ttl, timeout] = query::parameters(parts.uri.query(), ["ttl", "timeout"])?;
     let ttl = query::ttl(ttl)?;

@@ -17,11 +17,10 @@ use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Key, MAX_TOUCH_BODY_BYTES, MAX_TOUCHED, Outcome, Write};
 use annulus_http::response::content;
-use annulus_http::{Exchange, Kind, Problem, Response};
+use annulus_http::{Exchange, Kind, Problem, RequestBody, Response};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::kv;
 use crate::http::admission::audited::Audited;
@@ -45,7 +44,7 @@ pub(crate) async fn post<R: Router>(
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
     exchange: &Exchange<'_>,
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;

@@ -27,11 +27,10 @@ use annulus_core::partition::lock::{
     MAX_WAITING, MIN_TTL_MS, Mode, Name, Outcome, UNNAMED_REQUEST,
 };
 use annulus_http::response::empty;
-use annulus_http::{Kind, Problem, Reservation, Response};
+use annulus_http::{Kind, Problem, RequestBody, Reservation, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, StatusCode};
-use hyper::body::Incoming;
 use rand::Rng;
 use serde::Deserialize;
 use serde_json::{Number, Value};
@@ -55,7 +54,7 @@ pub(crate) async fn handle<R: Router>(
     route: Route,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let name = query::lock_name(route.parameter(parts.uri.path()))?;
     let (lock, is_change) = (name.bytes().clone(), matches!(parts.method, Method::POST | Method::DELETE));
@@ -82,7 +81,7 @@ async fn acquire<R: Router>(
     name: Name,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
     let fields: LockWish = read(edge, body).await?;
@@ -171,7 +170,7 @@ async fn renew<R: Router>(
     group: GroupId,
     name: Name,
     parts: &Parts,
-    body: &mut Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
     let LockRenewal { token, ttl_ms: value } = read(edge, body).await?;
@@ -214,7 +213,7 @@ pub(crate) fn timeout<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Durati
 }
 
 /// Parses the JSON body, and releases its memory reservation.
-async fn read<R: Router, T: for<'a> Deserialize<'a>>(edge: &Edge<R>, body: &mut Incoming) -> Result<T, Problem> {
+async fn read<R: Router, T: for<'a> Deserialize<'a>>(edge: &Edge<R>, body: &mut RequestBody) -> Result<T, Problem> {
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     from_json(&body)
 }

@@ -16,11 +16,10 @@ use annulus_api::lock::{LockRenewals, LocksRenewed, NamedRenewal, RenewalResult}
 use annulus_api::{BoundedList, text};
 use annulus_core::partition::lock::{MAX_RENEWALS, MAX_RENEWALS_BODY_BYTES, Name};
 use annulus_http::response::content;
-use annulus_http::{Exchange, Kind, Problem, Response};
+use annulus_http::{Exchange, Kind, Problem, RequestBody, Response};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::lock;
 use crate::activity::top::List;
@@ -45,7 +44,7 @@ pub(crate) async fn post<R: Router>(
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
     exchange: &Exchange<'_>,
 ) -> Result<Response, Problem> {
     let timeout = lock::timeout(edge, parts)?;

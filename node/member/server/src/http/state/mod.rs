@@ -10,5 +10,6 @@ pub(super) mod lock_lookups;
 pub(super) mod port;
 mod range_permits;
 pub(super) mod resources;
+pub(crate) mod returned_revisions;
 pub(super) mod watch_hub;
 mod watchdog;

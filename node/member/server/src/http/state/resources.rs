@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use annulus_http::{Memory, Problem, Quota, Reservation, upload};
+use annulus_http::{Memory, Problem, Quota, RequestBody, Reservation, upload};
 use bytes::Bytes;
-use hyper::body::Incoming;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::etcd_quotas::Quotas;
 use super::insight::InsightState;
 use super::limits::{Limits, ReplyMemory};
+use super::returned_revisions::ReturnedRevisions;
 use super::watch_hub::Hub;
 use super::watchdog::Watchdog;
 use crate::activity::Activity;
@@ -37,6 +37,7 @@ pub struct Resources {
     pub(crate) lock_waits: Quota,
     pub(crate) watches: Hub,
     pub(crate) etcd: Quotas,
+    pub(crate) returned_revisions: ReturnedRevisions,
     pub(crate) activity: Activity,
     pub(crate) limiter: Limiter,
     pub(crate) watchdog: Watchdog,
@@ -67,6 +68,7 @@ impl Resources {
             watches: Hub::new(&limits, &metrics),
             new_moment: Mutex::default(),
             backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
+            returned_revisions: ReturnedRevisions::default(),
             activity,
             limiter: Limiter::default(),
             watchdog: Watchdog::default(),
@@ -95,7 +97,11 @@ impl Resources {
     }
 
     /// Reads the body of a request that has at most `limit` bytes. Keep the reservation until the request has its response.
-    pub(crate) async fn read_body(&self, body: &mut Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
+    pub(crate) async fn read_body(
+        &self,
+        body: &mut RequestBody,
+        limit: usize,
+    ) -> Result<(Bytes, Reservation), Problem> {
         upload::read(body, upload::Limits { bytes: limit, memory: &self.memory, timeout: self.limits.body_timeout })
             .await
     }

@@ -1,8 +1,9 @@
 //! The transport of the etcd API: malformed calls, limits, and failures of the partition.
 
+use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{self, Header, KEYSPACE_LEVEL, Output};
 use annulus_etcd::Format;
-use annulus_etcd::messages::{Lease, PutRequest};
+use annulus_etcd::messages::{Lease, PutRequest, RangeRequest};
 use annulus_http::Body;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -80,10 +81,10 @@ fn malformed_calls_get_an_error_and_change_nothing() {
             (put().slice(..6).into(), "3 the body ended"),
             (open(put().repeat(2)), "3 this call accepts only one"),
             (Bytes::from(vec![0, 0, 0, 0, 2, 10, 9]).into(), "3 failed to decode"),
-            (open(vec![1, 0, 0, 0, 9]), "12 Annulus does not accept compressed"),
+            (open(vec![1, 0, 0, 0, 1, 9]), "12 the only compression"),
             (open("{\"key\""), "3 the body is not a gRPC frame"),
             (open(vec![0, 255, 255, 255, 255]), "8 grpc: received message larger"),
-            (open(put().slice(..6)), "4 the body stalled"),
+            (open(put().slice(..6)), "14 the body stalled"),
         ] {
             let status = grpc.call("KV/Put", &[], body).await;
             assert!(status.starts_with(start), "{status}");
@@ -113,6 +114,55 @@ fn a_write_with_an_unknown_outcome_is_unavailable_and_not_repeated() {
 }
 
 #[test]
+fn an_overload_has_the_code_that_clients_retry_unless_the_call_writes_keys() {
+    client_port(|server| async move {
+        let grpc = Grpc::connect(&server).await;
+        let (lease, retried) =
+            (Format::Grpc.single(&Lease { id: 1 }), "14 too many requests; nothing was changed; retry later");
+        for (method, body, expected) in [
+            ("KV/Put", put(), "8 etcdserver: too many requests"),
+            ("KV/Range", put(), retried),
+            ("Lease/LeaseRevoke", lease.clone(), retried),
+            (KEEP_ALIVE, lease, retried),
+            ("Watch/Watch", Bytes::new(), retried),
+        ] {
+            server.fake.script(Reply::Refused(Refusal::Busy));
+            assert_eq!(grpc.call(method, &[], body).await, expected, "{method}");
+        }
+    });
+}
+
+#[test]
+fn a_serializable_read_asks_the_leader_only_while_the_replica_lacks_a_returned_revision() {
+    client_port(|server| async move {
+        let grpc = Grpc::connect(&server).await;
+        let at = |revision| {
+            let header = Header { id: 1, revision, compacted: 0, term: 3 };
+            Reply::Keyspace(keyspace::Response { header, result: Err(keyspace::Failure::KeyNotFound) })
+        };
+        server.fake.script(at(5));
+        grpc.call("KV/Put", &[], put()).await;
+        let read =
+            Format::Grpc.single(&RangeRequest { key: "a".into(), serializable: true, ..RangeRequest::default() });
+        for (revisions, expected) in [
+            (&[5][..], &[Consistency::Stale][..]),
+            (&[4, 6], &[Consistency::Stale, Consistency::Linearizable]),
+            (&[5, 6], &[Consistency::Stale, Consistency::Linearizable]),
+            (&[6], &[Consistency::Stale]),
+        ] {
+            server.fake.submitted.borrow_mut().clear();
+            revisions.iter().for_each(|revision| server.fake.script(at(*revision)));
+            grpc.call("KV/Range", &[], read.clone()).await;
+            let submitted = server.fake.submitted.borrow();
+            assert_eq!(
+                Vec::from_iter(submitted.iter().filter_map(|(_, operation, _)| operation.consistency())),
+                expected
+            );
+        }
+    });
+}
+
+#[test]
 fn renewals_that_arrive_together_share_an_entry() {
     client_port(|server| async move {
         server.fake.script(reply(Output::KeptAlive(vec![5000; 3])));
@@ -129,7 +179,7 @@ fn a_connection_with_too_many_streams_still_serves_calls() {
         let idle = || Body::stream(stream::pending());
         assert_eq!(grpc.call(KEEP_ALIVE, &[("grpc-timeout", "20m")], idle()).await, "4 context deadline exceeded");
         let mut streams = join_all((0..2048).map(|_| grpc.start(KEEP_ALIVE, &[], idle()))).await;
-        assert!(grpc.call(KEEP_ALIVE, &[], idle()).await.starts_with("8 the limit is 2048"));
+        assert!(grpc.call(KEEP_ALIVE, &[], idle()).await.starts_with("14 the limit is 2048"));
         server.fake.script(reply(Output::Txn(keyspace::Outcome::default())));
         assert_eq!(grpc.call("KV/Put", &[], put()).await, "0 ");
         server.shutdown.send(true).unwrap();

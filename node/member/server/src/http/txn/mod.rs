@@ -27,10 +27,9 @@ use annulus_core::partition::txn::{Action, Done, MAX_BODY_BYTES, MAX_BYTES, MAX_
 use annulus_core::partition::{Fence, Item, Key};
 use annulus_core::txn::{Answer, Failure, Seen, Snapshot, Transaction};
 use annulus_http::response::content;
-use annulus_http::{Exchange, Kind, Problem, Response};
+use annulus_http::{Exchange, Kind, Problem, RequestBody, Response};
 use bytes::Bytes;
 use http::request::Parts;
-use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use super::admission::quota;
@@ -49,7 +48,7 @@ pub(super) async fn post<R: Router + 'static>(
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: &mut Incoming,
+    body: &mut RequestBody,
     exchange: &Exchange<'_>,
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;

@@ -50,9 +50,7 @@ impl<R: Router> Candidate<R> {
         let waits = &call.edge.resources.lock_waits;
         let full = || {
             let limit = waits.limit();
-            let text =
-                format!("the limit is {limit} waiting calls for one member; use another one; nothing was changed");
-            Status::new(Code::ResourceExhausted, text)
+            Status::busy(&format!("the limit is {limit} waiting calls for one member; use another one"))
         };
         let (queue, places) = (Queue::new(&name)?, (call.occupy()?, waits.take(1).ok_or_else(full)?));
         let lease = lease_or_new(call, lease).await?;

@@ -69,29 +69,27 @@ async fn await_leader<R: Router>(call: &Call<R>, queue: &Queue) -> Result<Leader
 async fn follow<R: Router>(call: &Call<R>, leader: LeaderResponse, responses: &Responses) -> Result<(), Status> {
     let range = leader.kv.as_ref().map(|leader| KeyRange::single(Bytes::copy_from_slice(&leader.key)));
     let header = leader.header.clone();
-    send(call, vec![leader], responses).await?;
+    send(call, leader, responses).await?;
     let mut watch = watch_after(call, header, range).await?;
     while let Some(events) = watch.events().await? {
-        let has_resigned = events.iter().any(|event| !event.item.head.exists());
-        let puts = events.into_iter().take_while(|event| event.item.head.exists());
-        send(call, puts.map(|event| response_of(&watch, event)).collect(), responses).await?;
-        if has_resigned {
-            break;
+        for event in events {
+            if !event.item.head.exists() {
+                return Ok(());
+            }
+            send(call, response_of(&watch, event), responses).await?;
         }
     }
     Ok(())
 }
 
-async fn send<R: Router>(call: &Call<R>, values: Vec<LeaderResponse>, responses: &Responses) -> Result<(), Status> {
-    let mut part: Bytes =
-        values.into_iter().map(|value| call.format.streamed(&value)).collect::<Vec<_>>().concat().into();
+async fn send<R: Router>(call: &Call<R>, value: LeaderResponse, responses: &Responses) -> Result<(), Status> {
+    let mut part = call.format.streamed(&value);
+    drop(value);
     if part.len() > FREE_BYTES {
         part = call.edge.resources.watches.memory.take(part.len()).ok_or(Status::TOO_MANY_REQUESTS)?.hold(part);
     }
-    if !part.is_empty() {
-        responses.send_part(part).await?;
-        responses.ready().await;
-    }
+    responses.send_part(part).await?;
+    responses.ready().await;
     Ok(())
 }
 

@@ -8,9 +8,10 @@ use annulus_etcd::{Status, key_range};
 use annulus_http::{Reservation, Response};
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
+use http::HeaderMap;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::encoder::{Encoder, status_of};
+use super::encoder::{BatchHeaders, Encoder, status_of};
 use super::subscription::{PAUSE, Subscription};
 use crate::http::etcd::call::Call;
 use crate::http::etcd::requests::Requests;
@@ -19,8 +20,6 @@ use crate::router::Router;
 
 /// Interval of `progress_notify`. Kubernetes needs it to keep quiet watches above the compacted revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// Small responses share a write up to this size.
-const PART_BYTES: usize = 16 * 1024;
 /// Maximum number of steps, and of requests, before other tasks get a turn.
 const MAX_STEPS: usize = 64;
 
@@ -37,12 +36,16 @@ struct Session<R> {
 }
 
 /// Starts a stream of watches.
-pub(crate) async fn handle<R: Router>(call: Call<R>, requests: Requests) -> Result<Response, Status> {
+pub(crate) async fn handle<R: Router>(
+    call: Call<R>,
+    requests: Requests,
+    headers: &HeaderMap,
+) -> Result<Response, Status> {
     let watches = &call.edge.resources.watches;
     let mut session = Session {
         subscription: Subscription::start(&call).await?,
         requests: Some(requests),
-        encoder: Encoder::new(call.format, watches.memory.clone(), watches.open.limit()),
+        encoder: Encoder::new(call.format, BatchHeaders::of(headers), watches.memory.clone(), watches.open.limit()),
         places: None,
         deferred_bytes: 0,
         tick_at: Instant::now() + PROGRESS_INTERVAL,
@@ -58,7 +61,7 @@ impl<R: Router> Session<R> {
             self.receive().await?;
             let next = self.encode()?;
             if let Some(part) = self.encoder.take(matches!(next, Next::Call(_))) {
-                responses.send_part(part).await?;
+                responses.send_start(part, self.encoder.following_bytes()).await?;
                 responses.ready().await;
             }
             match next {
@@ -127,7 +130,7 @@ impl<R: Router> Session<R> {
             }
             metrics.events.inc_by(encoder.push(subscription.header(0), response)? as u64);
             places.iter_mut().for_each(|places| places.shrink_to(subscription.stream.places()));
-            if encoder.buffered() >= PART_BYTES {
+            if encoder.is_full() {
                 break;
             }
         }

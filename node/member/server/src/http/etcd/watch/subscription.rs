@@ -43,10 +43,6 @@ impl<R: Router> Subscription<R> {
     pub(crate) async fn start(call: &Call<R>) -> Result<Self, Status> {
         let (header, _) = call.read(Read::Status, Consistency::Linearizable).await.map_err(|status| match status {
             status if status == Status::NO_LEADER => no_leader(call),
-            // etcd's client resumes its watches only after this code.
-            status if status == Status::TOO_MANY_REQUESTS => {
-                Status::new(Code::Unavailable, "the member is busy; retry")
-            }
             status => status,
         })?;
         let edge = &call.edge;
@@ -58,7 +54,9 @@ impl<R: Router> Subscription<R> {
 
     /// Returns the header for a response.
     pub(crate) fn header(&self, revision: u64) -> ResponseHeader {
-        self.call.header(&Header { revision, ..self.shared.feed.borrow().header() }).unwrap_or_default()
+        let newest = self.shared.feed.borrow().header();
+        self.call.note_returned(&newest);
+        self.call.header(&Header { revision, ..newest }).unwrap_or_default()
     }
 
     /// Waits for events of any watch, for a caller that needs no whole revisions. Returns `None` if a watch has ended.

@@ -1,0 +1,184 @@
+//! The body of a request. With HTTP/2, its connection can take the frames that the handler has not read, and join them in one buffer.
+//!
+//! h2 needs hundreds of bytes for each unread frame, and ends a connection that has many small ones. A gRPC client sends a frame for each
+//! renewal of a lease, also while the handler waits for a leader.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use crate::frame;
+
+/// Limit on the joined bytes of one connection. Flow control no longer counts them. Beyond it, the largest body fails.
+pub const MAX_JOINED_BYTES: usize = 2 << 20;
+/// Time for which a dropped stream is still read. A gRPC client closes it when it gets the end of the response.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reason why a body has ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum BodyError {
+    #[error(transparent)]
+    Connection(#[from] hyper::Error),
+    #[error("over {MAX_JOINED_BYTES} bytes in small frames were waiting on this connection")]
+    Backlog,
+}
+
+/// The body of a request.
+#[derive(Debug)]
+pub struct RequestBody(Inner);
+
+#[derive(Debug)]
+enum Inner {
+    Plain(Incoming),
+    Shared(Arc<Mutex<Shared>>),
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// `None` after its end.
+    rest: Option<Incoming>,
+    joined: BytesMut,
+    /// It follows the joined bytes.
+    error: Option<BodyError>,
+    /// The task that has last waited for a frame.
+    waker: Waker,
+}
+
+/// The bodies of an HTTP/2 connection.
+#[derive(Debug, Default)]
+pub(crate) struct OpenBodies(Mutex<Vec<Weak<Mutex<Shared>>>>);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl OpenBodies {
+    pub(crate) fn add(&self, body: Incoming) -> RequestBody {
+        if body.is_end_stream() {
+            return body.into();
+        }
+        let shared = Shared { rest: Some(body), joined: BytesMut::new(), error: None, waker: Waker::noop().clone() };
+        let (shared, mut bodies) = (Arc::new(Mutex::new(shared)), lock(&self.0));
+        if bodies.len() == bodies.capacity() {
+            bodies.retain(|body| body.strong_count() > 0);
+            let open = bodies.len();
+            bodies.reserve(open);
+        }
+        bodies.push(Arc::downgrade(&shared));
+        RequestBody(Inner::Shared(shared))
+    }
+
+    /// Takes all unread frames from h2.
+    pub(crate) fn join_frames(&self) {
+        let open = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade));
+        let mut sizes = Vec::from_iter(open.iter().map(|body| (lock(body).join_frames(), body)));
+        sizes.sort_unstable_by_key(|(bytes, _)| *bytes);
+        let mut total = 0;
+        for (bytes, body) in sizes {
+            total += bytes;
+            if total > MAX_JOINED_BYTES {
+                let mut body = lock(body);
+                body.discard();
+                (body.joined, body.error) = (BytesMut::new(), Some(BodyError::Backlog));
+                body.waker.wake_by_ref();
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Returns the number of joined bytes. h2 has already woken the handler for them.
+    fn join_frames(&mut self) -> usize {
+        while let Some(rest) = &mut self.rest
+            && let Poll::Ready(next) = Pin::new(rest).poll_frame(&mut Context::from_waker(&self.waker))
+        {
+            match next {
+                // No handler reads trailers.
+                Some(Ok(frame)) => self.joined.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                end => (self.rest, self.error) = (None, end.and_then(Result::err).map(BodyError::from)),
+            }
+        }
+        self.joined.len()
+    }
+
+    /// Reads the rest of a stream in a task. h2 would count each small frame of a dropped body for the life of the connection.
+    fn discard(&mut self) {
+        let is_stream = |rest: &Incoming| !rest.is_end_stream() && rest.size_hint().exact().is_none();
+        if let Some(mut rest) = self.rest.take().filter(is_stream)
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(timeout(DISCARD_TIMEOUT, async move { while let Some(Ok(_)) = rest.frame().await {} }));
+        }
+    }
+
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if !self.joined.is_empty() {
+            // A copy, so that an idle stream does not keep the buffer.
+            let part = Bytes::copy_from_slice(&self.joined.split_to(self.joined.len().min(frame::MAX_BYTES)));
+            if self.joined.is_empty() {
+                self.joined = BytesMut::new();
+            }
+            return Poll::Ready(Some(Ok(Frame::data(part))));
+        }
+        let Some(rest) = &mut self.rest else { return Poll::Ready(self.error.take().map(Err)) };
+        let next = Pin::new(rest).poll_frame(cx).map_err(BodyError::from);
+        match next {
+            Poll::Pending => self.waker.clone_from(cx.waker()),
+            Poll::Ready(Some(Ok(_))) => {}
+            Poll::Ready(_) => self.rest = None,
+        }
+        next
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.discard();
+    }
+}
+
+impl From<Incoming> for RequestBody {
+    fn from(body: Incoming) -> Self {
+        Self(Inner::Plain(body))
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match &mut self.0 {
+            Inner::Plain(body) => Pin::new(body).poll_frame(cx).map_err(BodyError::from),
+            Inner::Shared(shared) => lock(shared).poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Inner::Plain(body) => body.is_end_stream(),
+            Inner::Shared(shared) => {
+                let Shared { rest, joined, error, .. } = &*lock(shared);
+                joined.is_empty() && error.is_none() && rest.as_ref().is_none_or(Incoming::is_end_stream)
+            }
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Inner::Plain(body) => body.size_hint(),
+            Inner::Shared(shared) => {
+                let Shared { rest, joined, .. } = &*lock(shared);
+                let unread = rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact());
+                unread.map_or_else(SizeHint::default, |bytes| SizeHint::with_exact(bytes + joined.len() as u64))
+            }
+        }
+    }
+}
