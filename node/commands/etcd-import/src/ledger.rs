@@ -45,10 +45,16 @@ impl Ledger {
         old != new
     }
 
-    /// Returns the keys in a range that are not in `present`, which is sorted. Without `last`, the range has no end.
-    pub(crate) fn surplus(&self, from: &[u8], last: Option<&[u8]>, present: &[&[u8]]) -> Vec<Bytes> {
-        let known = self.keys.range::<[u8], _>((Bound::Included(from), last.map_or(Bound::Unbounded, Bound::Included)));
+    /// Returns the keys from `from` to before `end` that are not in `present`, which is sorted.
+    pub(crate) fn surplus(&self, from: &[u8], end: Option<&[u8]>, present: &[&[u8]]) -> Vec<Bytes> {
+        let known = self.keys.range::<[u8], _>((Bound::Included(from), end.map_or(Bound::Unbounded, Bound::Excluded)));
         known.filter(|(key, _)| present.binary_search(&&key[..]).is_err()).map(|(key, _)| key.to_vec().into()).collect()
+    }
+
+    /// Returns the keys from `from` on, each with the size that the quota counts.
+    pub(crate) fn sizes_from<'a>(&'a self, from: &[u8]) -> impl Iterator<Item = (&'a [u8], u64)> + use<'a> {
+        let known = self.keys.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+        known.map(|(key, summary)| (&key[..], summary.bytes))
     }
 
     /// Returns the leases that have keys.
@@ -102,7 +108,7 @@ mod tests {
         for key in ["a", "b", "c", "d", "e"] {
             ledger.apply(&put(key, 1, 0));
         }
-        assert_eq!(ledger.surplus(b"b", Some(b"d"), &[b"c", b"d"]), ["b"]);
+        assert_eq!(ledger.surplus(b"b", Some(b"e"), &[b"c", b"d"]), ["b"]);
         assert_eq!(ledger.surplus(b"d\0", None, &[]), ["e"]);
     }
 }

@@ -15,7 +15,9 @@
 mod ledger;
 mod load;
 mod mirror;
+mod pager;
 mod progress;
+mod receiver;
 mod source;
 mod switch;
 

@@ -17,21 +17,15 @@ use annulus_etcd::Status;
 use annulus_etcd::messages::{DELETE, KeyValue, RangeResponse};
 use annulus_etcd_client::Failure as CallFailure;
 use annulus_types::keyspace_record::{KeyState, Row};
-use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use indicatif::BinaryBytes;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::load::{Load, Target};
+use crate::pager::{ALL, PageRequest, Pager};
 use crate::progress::Progress;
-use crate::source::{ALL, Source, Watch, explain};
+use crate::source::{Source, Watch, Watched, explain};
 
-/// The number of keys in a page adapts to this size.
-const PAGE_BYTES: usize = 4 << 20;
-const FIRST_PAGE_KEYS: i64 = 64;
-const MAX_PAGE_KEYS: i64 = 4096;
-/// Time for an event that the source is known to have.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which the lag is measured.
 const LAG_INTERVAL: Duration = Duration::from_millis(250);
 const CONCURRENT_LEASES: usize = 16;
@@ -44,9 +38,7 @@ pub(crate) struct Mirror<'a, T> {
     progress: &'a Progress,
     watch: Watch,
     revision: i64,
-    /// The first key that the current pass has not read, or `None` after a pass.
-    cursor: Option<Bytes>,
-    page_keys: i64,
+    pager: Pager,
     last_put_at: Instant,
     has_seen_put: bool,
     /// The start of the last pass, if it has found no difference.
@@ -71,15 +63,14 @@ impl<'a, T: Target> Mirror<'a, T> {
         progress: &'a Progress,
     ) -> Result<Self, Failure> {
         let revision = source.revision().await?;
-        let (watch, cursor, last_put_at) = (source.watch(revision + 1).await?, Some(ALL), Instant::now());
+        let (watch, last_put_at) = (source.watch(revision + 1).await?, Instant::now());
         Ok(Self {
             source,
             load,
             progress,
             watch,
             revision,
-            cursor,
-            page_keys: FIRST_PAGE_KEYS,
+            pager: Pager::new(),
             last_put_at,
             has_seen_put: false,
             compared_at: None,
@@ -88,24 +79,23 @@ impl<'a, T: Target> Mirror<'a, T> {
 
     /// Reads all keys, and returns the number that differed.
     pub(crate) async fn pass(&mut self, phase: &'static str) -> Result<u64, Failure> {
-        let (began, mut differences, mut read) = (Instant::now(), 0, 0);
-        self.cursor = Some(ALL);
-        while let Some(from) = self.cursor.clone() {
-            let latest = match self.source.page(&from, self.page_keys, self.revision).await {
+        let (began, mut differences, mut read, mut total) = (Instant::now(), 0, 0, 0);
+        self.pager.rewind();
+        while let Some(mut request) = self.pager.next(&self.load.ledger) {
+            let latest = match self.source.page(&mut request, self.revision).await {
                 Ok(page) => {
-                    let (latest, before) =
-                        (page.header.as_ref().map_or(0, |it| it.revision), if from == ALL { 0 } else { read });
-                    read = before + page.kvs.len() as u64;
-                    let total = output::keys(before + page.count.unsigned_abs());
-                    differences += self.correct(&from, page).await?;
-                    self.progress.show(phase, &format!("{read} of {total}, {}", BinaryBytes(self.load.ledger.bytes())));
+                    let latest = page.header.as_ref().map_or(0, |it| it.revision);
+                    if request.from == ALL {
+                        let has_all = request.end.is_none();
+                        (read, total) = (0, if has_all { page.count.unsigned_abs() } else { self.load.ledger.keys() });
+                    }
+                    read += page.kvs.len() as u64;
+                    differences += self.correct(&request, page).await?;
+                    let (total, bytes) = (output::keys(total.max(read)), BinaryBytes(self.load.ledger.bytes()));
+                    self.progress.show(phase, &format!("{read} of {total}, {bytes}"));
                     latest
                 }
                 Err(CallFailure::Status(status)) if status == Status::COMPACTED => self.source.revision().await?,
-                Err(CallFailure::Status(status)) if status == Status::RESPONSE_TOO_LARGE && self.page_keys > 1 => {
-                    self.page_keys = FIRST_PAGE_KEYS.min(self.page_keys / 2);
-                    continue;
-                }
                 Err(failure) => return Err(explain(failure)),
             };
             self.catch_up(latest).await?;
@@ -115,13 +105,10 @@ impl<'a, T: Target> Mirror<'a, T> {
     }
 
     /// Makes the load equal to a page, and moves the cursor. Returns the number of keys that differed.
-    async fn correct(&mut self, from: &[u8], page: RangeResponse) -> Result<u64, Failure> {
-        let last = page.kvs.last().map(|last| &last.key[..]).filter(|_| page.more);
-        self.cursor = last.map(|last| [last, &[0]].concat().into());
-        let surplus = self.load.ledger.surplus(from, last, &Vec::from_iter(page.kvs.iter().map(|it| &it.key[..])));
-        let bytes: usize = page.kvs.iter().map(|it| it.key.len() + it.value.len()).sum();
-        let fitting = page.kvs.len().saturating_mul(PAGE_BYTES) / bytes.max(1);
-        self.page_keys = i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, MAX_PAGE_KEYS.min(2 * self.page_keys));
+    async fn correct(&mut self, request: &PageRequest, page: RangeResponse) -> Result<u64, Failure> {
+        self.pager.advance(request, &page);
+        let present = Vec::from_iter(page.kvs.iter().map(|it| &it.key[..]));
+        let surplus = self.load.ledger.surplus(&request.from, self.pager.cursor(), &present);
         let mut differences = 0;
         for row in surplus.into_iter().map(|key| Row::Key { key, state: None }).chain(page.kvs.into_iter().map(row_of))
         {
@@ -134,14 +121,14 @@ impl<'a, T: Target> Mirror<'a, T> {
     async fn catch_up(&mut self, revision: i64) -> Result<(), Failure> {
         let mut is_within_revision = false;
         while self.revision < revision || is_within_revision {
-            let response = match timeout(EVENT_TIMEOUT, self.source.next(&mut self.watch)).await {
-                Err(_) => return self.start_again("the source has not sent its changes").await,
-                Ok(response) => response?,
-            };
-            let Some(response) = response else {
-                sleep(LAG_INTERVAL).await;
-                self.watch = self.source.watch(self.revision + 1).await?;
-                continue;
+            let response = match self.source.next(&mut self.watch).await? {
+                Watched::Response(response) => response,
+                Watched::Silent => return self.start_again("the source has not sent its changes").await,
+                Watched::Ended => {
+                    sleep(LAG_INTERVAL).await;
+                    self.watch = self.source.watch(self.revision + 1).await?;
+                    continue;
+                }
             };
             if response.canceled {
                 return self.start_again("the source has compacted changes that were not copied yet").await;
@@ -166,7 +153,7 @@ impl<'a, T: Target> Mirror<'a, T> {
         self.progress.notice(&format!("{cause}; reading all keys again, and copying those that differ"));
         self.revision = self.source.revision().await?;
         self.watch = self.source.watch(self.revision + 1).await?;
-        (self.cursor, self.compared_at, self.last_put_at) = (Some(ALL), None, Instant::now());
+        (self.pager, self.compared_at, self.last_put_at) = (Pager::new(), None, Instant::now());
         Ok(())
     }
 
@@ -193,7 +180,7 @@ impl<'a, T: Target> Mirror<'a, T> {
     async fn copy_changes(&mut self, phase: &'static str) -> Result<(), Failure> {
         let (began, before, latest) = (Instant::now(), self.revision, self.source.revision().await?);
         self.catch_up(latest).await?;
-        if self.cursor.is_some() {
+        if self.pager.cursor().is_some() {
             self.pass("copying").await?;
         }
         self.load.flush().await?;

@@ -20,17 +20,15 @@ use http::{HeaderMap, HeaderValue};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::pager::{ALL, PageRequest};
 use crate::progress::Progress;
+use crate::receiver::{self, unless_silent};
 
 /// etcd closes a connection that sends pings more often than every five seconds.
 const PINGS: Pings = Pings { interval: Duration::from_secs(10), timeout: Duration::from_secs(5), while_idle: false };
-const MAX_RESPONSE_BYTES: usize = 128 << 20;
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for which calls are repeated, once the source has responded.
+/// Time after its first failure for which a call is repeated, once the source has responded.
 const RETRY_FOR: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// With this as its start and its end, a range has all keys.
-pub(crate) const ALL: Bytes = Bytes::from_static(&[0]);
 
 pub(crate) struct Source<'a> {
     progress: &'a Progress,
@@ -39,7 +37,6 @@ pub(crate) struct Source<'a> {
     login: Option<AuthenticateRequest>,
     token: RefCell<Option<HeaderValue>>,
     cluster_id: Cell<Option<u64>>,
-    memory: Quota,
 }
 
 /// The changes of all keys.
@@ -48,6 +45,14 @@ pub(crate) struct Watch {
     responses: Responses,
     /// Older releases of etcd end the stream with its requests.
     _requests: mpsc::Sender<Bytes>,
+}
+
+/// The result of waiting for a watch.
+pub(crate) enum Watched {
+    Response(WatchResponse),
+    /// The watch must be started again.
+    Ended,
+    Silent,
 }
 
 impl<'a> Source<'a> {
@@ -101,7 +106,6 @@ impl<'a> Source<'a> {
             login,
             token: RefCell::default(),
             cluster_id: Cell::default(),
-            memory: Quota::new(usize::MAX / 2, Default::default()),
         }
     }
 
@@ -113,7 +117,7 @@ impl<'a> Source<'a> {
     }
 
     pub(crate) async fn is_empty(&self) -> Result<bool, Failure> {
-        Ok(self.page(&ALL, 1, 0).await.map_err(explain)?.kvs.is_empty())
+        Ok(self.page(&mut PageRequest { from: ALL, end: None, limit: 1 }, 0).await.map_err(explain)?.kvs.is_empty())
     }
 
     /// Returns the current revision, if the source responds soon. It may have been stopped.
@@ -121,10 +125,23 @@ impl<'a> Source<'a> {
         timeout(PINGS.timeout, self.revision()).await.ok()?.ok()
     }
 
-    /// Returns the first keys from `from` on, as of a revision.
-    pub(crate) async fn page(&self, from: &Bytes, limit: i64, revision: i64) -> Result<RangeResponse, CallFailure> {
-        let request = RangeRequest { key: from.clone(), range_end: ALL, limit, revision, ..RangeRequest::default() };
-        let response: RangeResponse = self.call(Method::Range, &request).await?;
+    /// Returns a page as of a revision. Each failure halves its limit, because a link can break before a large page has passed.
+    pub(crate) async fn page(&self, page: &mut PageRequest, revision: i64) -> Result<RangeResponse, CallFailure> {
+        let (key, range_end, limit) = (&page.from, page.end.clone().unwrap_or(ALL), Cell::new(page.limit));
+        let read = async |link: &Link, call: Call| {
+            let (key, range_end) = (key.clone(), range_end.clone());
+            let request =
+                RangeRequest { key, range_end, limit: limit.get() as i64, revision, ..RangeRequest::default() };
+            ask(link, &call, &request).await.inspect_err(|_| limit.set(limit.get().div_ceil(2)))
+        };
+        let response: RangeResponse = loop {
+            let can_shrink = limit.get() > 1;
+            match self.retry(Method::Range, &read).await {
+                Err(CallFailure::Status(status)) if status == Status::RESPONSE_TOO_LARGE && can_shrink => {}
+                result => break result?,
+            }
+        };
+        page.limit = limit.get();
         self.check(response.header.as_ref()).map(|_| response)
     }
 
@@ -151,11 +168,12 @@ impl<'a> Source<'a> {
         };
         let request = Format::Grpc.single(&WatchRequest { create_request: Some(create), ..WatchRequest::default() });
         let start = async |link: &Link, call: Call| {
-            let (sender, receiver) = mpsc::channel(1);
+            let (sender, requests) = mpsc::channel(1);
             sender.try_send(request.clone()).expect("the channel is empty");
-            let response = link.stream(&call, receiver).await?;
-            let mut responses = Responses::of(link, response, Format::Grpc, &self.memory, MAX_RESPONSE_BYTES).await?;
-            let created: WatchResponse = responses.message().await?.ok_or(Status::STOPPED)?;
+            let response = unless_silent(link.stream(&call, requests)).await?;
+            let mut responses = unless_silent(Responses::of(link, response, Format::Grpc, &no_memory(), 0)).await?;
+            let created: WatchResponse =
+                receiver::message(async || responses.next().await).await?.ok_or(Status::STOPPED)?;
             if created.canceled && created.compact_revision == 0 {
                 // etcd reports an expired token in this way.
                 let code = if created.cancel_reason.contains("token") {
@@ -171,32 +189,21 @@ impl<'a> Source<'a> {
         self.retry(Method::Watch, start).await.map_err(explain)
     }
 
-    /// Returns the next response of a watch, or `None` if it must be started again. Cancelling it loses nothing.
-    pub(crate) async fn next(&self, watch: &mut Watch) -> Result<Option<WatchResponse>, Failure> {
-        match watch.responses.message().await {
+    /// Returns the next response of a watch that has more events.
+    pub(crate) async fn next(&self, watch: &mut Watch) -> Result<Watched, Failure> {
+        match receiver::message(async || watch.responses.next().await).await {
             Err(CallFailure::Status(status)) if status == Status::RESPONSE_TOO_LARGE => Err(explain(status.into())),
-            Ok(Some(response)) => Ok(Some(response)),
+            Err(failure) if failure == receiver::silent() => Ok(Watched::Silent),
+            Ok(Some(response)) => Ok(Watched::Response(response)),
             Ok(None) | Err(_) => {
                 self.channel.abandon(&watch.link);
-                Ok(None)
+                Ok(Watched::Ended)
             }
         }
     }
 
     async fn call<M: prost::Message + Default>(&self, method: Method, request: &dyn Message) -> Result<M, CallFailure> {
-        self.retry(method, async |link: &Link, call: Call| self.ask(link, &call, request).await).await
-    }
-
-    async fn ask<M: prost::Message + Default>(
-        &self,
-        link: &Link,
-        call: &Call,
-        request: &dyn Message,
-    ) -> Result<M, CallFailure> {
-        let response = link.send(call, Format::Grpc.single(request)).await?;
-        let mut responses = Responses::of(link, response, Format::Grpc, &self.memory, MAX_RESPONSE_BYTES).await?;
-        let message = responses.message().await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
-        responses.next().await.map(|_| message)
+        self.retry(method, async |link: &Link, call: Call| ask(link, &call, request).await).await
     }
 
     /// Before the first response, each endpoint gets one attempt, so that a mistake is reported at once.
@@ -205,15 +212,14 @@ impl<'a> Source<'a> {
         method: Method,
         attempt: impl AsyncFn(&Link, Call) -> Result<R, CallFailure>,
     ) -> Result<R, CallFailure> {
-        let (until, mut failures) = (Instant::now() + RETRY_FOR, 0);
+        let (mut until, mut failures) = (None, 0);
         loop {
             let link = self.channel.link().await;
             let calling = async {
                 let link = link.as_ref().map_err(Clone::clone)?;
                 attempt(link, self.head(link, method).await?).await
             };
-            let silent = || Err(CallFailure::Broken(format!("no response within {CALL_TIMEOUT:?}")));
-            let failure = match timeout(CALL_TIMEOUT, calling).await.unwrap_or_else(|_| silent()) {
+            let failure = match calling.await {
                 Ok(result) => return Ok(result),
                 Err(failure) => failure,
             };
@@ -228,6 +234,7 @@ impl<'a> Source<'a> {
                 _ => link.iter().for_each(|link| _ = self.channel.abandon(link)),
             }
             failures += 1;
+            let until = *until.get_or_insert(Instant::now() + RETRY_FOR);
             if Instant::now() > until || (self.cluster_id.get().is_none() && failures >= self.endpoints) {
                 return Err(failure);
             }
@@ -243,7 +250,7 @@ impl<'a> Source<'a> {
             Call { path: method.grpc_path().to_owned(), format: Format::Grpc, headers }
         };
         if let Some(login) = self.login.as_ref().filter(|_| self.token.borrow().is_none()) {
-            let token = match self.ask::<AuthenticateResponse>(link, &call(Method::Authenticate), login).await {
+            let token = match ask::<AuthenticateResponse>(link, &call(Method::Authenticate), login).await {
                 Err(CallFailure::Status(status)) if status == Status::AUTH_NOT_ENABLED => String::new(),
                 response => response?.token,
             };
@@ -268,6 +275,18 @@ impl<'a> Source<'a> {
         }
         Ok(header.revision)
     }
+}
+
+async fn ask<M: prost::Message + Default>(link: &Link, call: &Call, request: &dyn Message) -> Result<M, CallFailure> {
+    let response = unless_silent(link.send(call, Format::Grpc.single(request))).await?;
+    let mut responses = unless_silent(Responses::of(link, response, Format::Grpc, &no_memory(), 0)).await?;
+    let message = receiver::message(async || responses.next().await).await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
+    unless_silent(responses.next()).await.map(|_| message)
+}
+
+/// Without memory, [`Responses`] returns each part of a message when it arrives.
+fn no_memory() -> Quota {
+    Quota::new(0, Default::default())
 }
 
 /// Adds the remedy to a failure of the source.
