@@ -2,6 +2,7 @@ package oracle
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -19,6 +20,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -235,6 +237,143 @@ func TestImportNoticesMistakesOfItsUser(t *testing.T) {
 	}
 	defer m.churn()()
 	m.expect(0, "the source is still changing", from, "--replace")
+}
+
+// relay forwards connections to the source, and cuts each after `limit` bytes of responses. It notes the largest gRPC message.
+func (m move) relay(limit int64) (address string, largest *atomic.Uint32) {
+	listener, largest := must(net.Listen("tcp", "127.0.0.1:0")), new(atomic.Uint32)
+	m.Cleanup(func() { listener.Close() })
+	number := func(bigEndian []byte) uint32 { return uint32(new(big.Int).SetBytes(bigEndian).Uint64()) }
+	forward := func(client net.Conn) {
+		defer client.Close()
+		server, err := net.Dial("tcp", m.etcd.Addresses()[0])
+		if err != nil {
+			return
+		}
+		defer server.Close()
+		go func() { _, _ = io.Copy(server, client); server.Close() }()
+		frames, started := io.TeeReader(io.LimitReader(server, limit), client), map[string]bool{}
+		for head := make([]byte, 9); ; {
+			if _, err := io.ReadFull(frames, head); err != nil {
+				return
+			}
+			body := make([]byte, number(head[:3]))
+			if _, err := io.ReadFull(frames, body); err != nil {
+				return
+			}
+			// The first DATA frame of a stream starts with the length of its message.
+			if stream := string(head[5:]); head[3] == 0 && len(body) >= 5 && !started[stream] {
+				started[stream] = true
+				largest.Store(max(largest.Load(), number(body[1:5])))
+			}
+		}
+	}
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go forward(client)
+		}
+	}()
+	return listener.Addr().String(), largest
+}
+
+func TestImportReadsSmallPagesAndPassesALinkThatBreaks(t *testing.T) {
+	m, value := newMove(t), strings.Repeat("v", 50_000)
+	m.fill(3000)
+	for n := range 200 {
+		must(m.source.Put(m.Context(), fmt.Sprint("large/", n), value))
+	}
+	address, largest := m.relay(1 << 40)
+	m.expect(0, "equals the source", "--from", address)
+	m.expectEqualSides()
+	// The large values have 10 MB together. A comparison reads up to 4 MiB at once.
+	if largest.Load() > 5<<20 {
+		t.Fatalf("a page had %d bytes", largest.Load())
+	}
+	address, _ = m.relay(1_300_000)
+	m.expect(0, "equals the source", "--from", address, "--replace")
+	m.expectEqualSides()
+}
+
+// restore replaces the source with an etcd that is restored from a snapshot, with a higher revision. It returns its data folder.
+func (m *move) restore(file string) (data string) {
+	folder := m.TempDir()
+	script := fmt.Sprintf(`#!/bin/sh -e
+export ETCD_DATA_DIR='%s/data'
+[ -d "$ETCD_DATA_DIR" ] || '%s' snapshot restore '%s' --bump-revision=1000 --mark-compacted --data-dir="$ETCD_DATA_DIR" \
+  --initial-cluster="$ETCD_INITIAL_CLUSTER" --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS"
+exec '%s'
+`, folder, tool(m, "etcdctl"), file, tool(m, "go.etcd.io/etcd/server/v3"))
+	check(m.T, os.WriteFile(filepath.Join(folder, "etcd"), []byte(script), 0o700))
+	m.etcd = must(servers.StartEtcd(filepath.Join(folder, "etcd")))
+	m.etcd.StopAfter(m)
+	m.source = connect(m.T, clientv3.Config{Endpoints: m.etcd.Addresses()})
+	return filepath.Join(folder, "data")
+}
+
+// save writes a snapshot of the source.
+func (m move) save() string {
+	file := filepath.Join(m.TempDir(), "snapshot.db")
+	must(exec.CommandContext(m.Context(), tool(m, "etcdctl"), "--endpoints", m.etcd.Addresses()[0], "snapshot", "save", file).Output())
+	return file
+}
+
+// expectSnapshot imports a file, and compares the keyspace with the source.
+func (m move) expectSnapshot(file string) {
+	m.Helper()
+	_, revision := m.content(m.source)
+	m.expect(0, fmt.Sprintf("equals the source at revision %d,", revision), "--from-snapshot", file, "--replace")
+	m.expectEqualSides()
+}
+
+func TestImportOfASnapshotEqualsARestoredEtcd(t *testing.T) {
+	m := newMove(t)
+	m.fill(5000)
+	must(m.source.Compact(m.Context(), 60))
+	earlier := m.save()
+	must(m.source.Delete(m.Context(), "key/1", clientv3.WithPrefix()))
+	must(m.source.Revoke(m.Context(), must(m.source.Leases(m.Context())).Leases[0].ID))
+	must(m.source.Put(m.Context(), "key/10", "created again"))
+	must(m.source.Delete(m.Context(), "key/20"))
+	file := m.save()
+	m.expectSnapshot(file)
+	m.expect(1, "is not empty", "--from-snapshot", file)
+
+	// The second import continues the first one, which has other keys and leases.
+	m.expect(1, "exceeds the quota", "--from-snapshot", earlier, "--replace", "--quota=2MiB")
+	data := m.restore(file)
+	m.expect(0, "continuing an import", "--from-snapshot", file, "--replace")
+	m.expectEqualSides()
+	m.expectSnapshot(m.save())
+
+	// The file of a member has no checksum, and ends with unused space.
+	must(m.source.Put(m.Context(), "later", "put"))
+	must(m.source.Compact(m.Context(), must(m.source.Delete(m.Context(), "key/3", clientv3.WithPrefix())).Header.Revision, clientv3.WithCompactPhysical()))
+	member, copied := m.etcd.Members[0], filepath.Join(t.TempDir(), "db")
+	check(t, member.Signal(syscall.SIGTERM), member.Wait())
+	check(t, os.WriteFile(copied, must(os.ReadFile(filepath.Join(data, "member/snap/db"))), 0o600))
+	check(t, member.Start(), member.AwaitReads())
+	m.expect(0, "has no checksum", "--from-snapshot", copied, "--replace")
+	m.expectSnapshot(copied)
+}
+
+func TestImportOfADamagedSnapshotChangesNothing(t *testing.T) {
+	m := newMove(t)
+	m.expect(1, "the source has no keys", "--from-snapshot", m.save(), "--replace")
+	m.fill(100)
+	file := m.save()
+	intact := must(os.ReadFile(file))
+	expect := func(code int, text string, content []byte) {
+		t.Helper()
+		check(t, os.WriteFile(file, content, 0o600))
+		m.expect(code, text, "--from-snapshot", file)
+	}
+	expect(6, "does not match its SHA-256", bytes.ReplaceAll(intact, []byte("the lowest key"), []byte("the lowest kex")))
+	expect(6, "it ends after 65536 of", intact[:65536])
+	expect(2, "not a snapshot of etcd", intact[100:])
+	m.expect(2, "not a regular file", "--from-snapshot", filepath.Dir(file))
+	m.expect(2, "No such file", "--from-snapshot", file+".missing")
+	m.expect(2, "cannot be used with", "--from-snapshot", file, "--follow")
+	m.expect(0, "no unfinished import", "--cancel")
 }
 
 // certificate writes a CA, and a certificate for loopback and the user root. It returns the files of the certificate, its key and the CA.

@@ -17,6 +17,9 @@ use crate::output::{self, Format};
 use crate::{input, troubleshooting};
 
 const SOURCE: &str = "TLS and credentials of the source";
+/// The options of an import that need a running etcd.
+const RUNNING_SOURCE: [&str; 8] =
+    ["from", "follow", "from_ca", "from_server_name", "from_cert", "from_cert_key", "from_user", "from_password_file"];
 /// Maximum number of partitions in an error.
 const SHOWN_PARTITIONS: usize = 16;
 /// Use of a quota from which there is a warning.
@@ -45,7 +48,7 @@ enum Command<T: Args> {
     /// Change the quota or the history of a keyspace
     #[command(group = ArgGroup::new("settings").args(["quota", "history"]).required(true).multiple(true))]
     Change(Configure<T>),
-    /// Copy a running etcd into a keyspace, with its revisions, versions and leases
+    /// Copy a running etcd or its snapshot into a keyspace, with its revisions, versions and leases
     #[command(
         after_help = "Clients see the keys when all are copied and compared. After an interruption, the same command continues. \
                       See docs/etcd-migration.md"
@@ -89,8 +92,11 @@ pub struct Import {
     /// Name of the keyspace. It must be empty, or not exist
     pub name: Name,
     /// Client addresses of the source (HOST:PORT or https://HOST:PORT), separated by commas
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…", required_unless_present = "cancel")]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…", required_unless_present_any = ["from_snapshot", "cancel"])]
     pub from: Vec<String>,
+    /// Read this file instead: a snapshot of etcd 3.4 to 3.6, or member/snap/db of a stopped member
+    #[arg(long, value_name = "FILE", conflicts_with_all = RUNNING_SOURCE)]
+    pub from_snapshot: Option<PathBuf>,
     /// Also copy later changes, until you type `switch` or send SIGUSR1
     #[arg(long)]
     pub follow: bool,

@@ -1,9 +1,10 @@
-//! `annulus keyspaces import`: copies a running etcd into a keyspace.
+//! `annulus keyspaces import`: copies a running etcd, or a snapshot file of one, into a keyspace.
 //!
 //! ```text
 //!  copy ─▶ follow, until the user switches ─▶ compare ─▶ leases ─▶ the store verifies the tally, and serves the keyspace
 //!
-//!  source: pages and events ─▶ mirror ─▶ load: only the rows that differ from the ledger ─▶ Target
+//!  source: pages and events ─▶ mirror ───┬─▶ load: only the rows that differ from the ledger ─▶ Target
+//!  or a file, checked first ─▶ snapshot ─┘
 //! ```
 //!
 //! # Invariants
@@ -18,10 +19,12 @@ mod mirror;
 mod pager;
 mod progress;
 mod receiver;
+mod snapshot;
 mod source;
 mod switch;
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::time::Duration;
 
 use annulus_command::eprintln;
@@ -33,8 +36,8 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
-use load::Load;
 pub use load::Target;
+use load::{Copied, Load};
 use mirror::Mirror;
 use progress::Progress;
 use source::Source;
@@ -67,13 +70,32 @@ pub async fn run(arguments: &Import, format: Format, target: &impl Target) -> Re
             Ok(()) = switch::typed() => {}
         }
     };
+    let importing = async {
+        match &arguments.from_snapshot {
+            Some(path) => import_file(arguments, format, target, path).await,
+            None => import(arguments, format, target, switched).await,
+        }
+    };
     tokio::select! {
-        result = import(arguments, format, target, switched) => return result,
+        result = importing => return result,
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
     eprintln!("annulus: interrupted. {CONTINUES}");
     Err(Failure::Code(INTERRUPTED))
+}
+
+async fn import_file(arguments: &Import, format: Format, target: &impl Target, path: &Path) -> Result<(), Failure> {
+    let progress = Progress::new();
+    // First, so that a damaged file changes nothing in the store.
+    let snapshot = snapshot::open(path, &progress).await?;
+    if arguments.replace && snapshot.key_count() == 0 {
+        return Err(empty_source("--from-snapshot"));
+    }
+    let load = Load::begin(target, arguments, &progress).await?;
+    let copied = snapshot::copy(snapshot, path, load, &progress).await.map_err(with_continuation)?;
+    drop(progress);
+    print(arguments, format, &copied, None)
 }
 
 async fn import(
@@ -86,29 +108,44 @@ async fn import(
     // First, so that a wrong address or password changes nothing in the store.
     let source = Source::connect(arguments, &progress).await?;
     if arguments.replace && source.is_empty().await? {
-        let reason = "the source has no keys, so --replace would only delete those of the keyspace. Check --from.";
-        return Err(Failure::Refused(format!("{reason} Nothing was changed.")));
+        return Err(empty_source("--from"));
     }
     let load = Load::begin(target, arguments, &progress).await?;
     let copying = async { copy(Mirror::start(&source, load, &progress).await?, arguments, &progress, switched).await };
-    let (copied, revision) = copying.await.map_err(|failure| match failure {
-        Failure::Unavailable(message) => Failure::Unavailable(format!("{message}\n  {CONTINUES}")),
-        failure => failure,
-    })?;
+    let (copied, has_seen_put) = copying.await.map_err(with_continuation)?;
     // A short import could end between two writes of a forgotten client.
     sleep_until(began + QUIET).await;
     let latest = source.revision_once().await;
     drop(source);
     drop(progress);
-    if latest.is_some_and(|latest| latest > copied.revision) || (copied.has_seen_put && !arguments.follow) {
+    if latest.is_some_and(|latest| latest.unsigned_abs() > copied.source_revision)
+        || (has_seen_put && !arguments.follow)
+    {
         eprintln!(
             "annulus: warning: the source is still changing, and the keyspace lacks its changes after revision {}. Stop its \
              clients, and repeat the import with --replace",
-            copied.revision
+            copied.source_revision
         );
     }
-    let (name, mirror::Copied { keys, leases, bytes, revision: source_revision, .. }) =
-        (arguments.name.as_str(), copied);
+    print(arguments, format, &copied, latest)
+}
+
+fn empty_source(option: &str) -> Failure {
+    Failure::Refused(format!(
+        "the source has no keys, so --replace would only delete those of the keyspace. Check {option}. Nothing was changed."
+    ))
+}
+
+fn with_continuation(failure: Failure) -> Failure {
+    match failure {
+        Failure::Unavailable(message) => Failure::Unavailable(format!("{message}\n  {CONTINUES}")),
+        failure => failure,
+    }
+}
+
+/// `latest` is the revision of a running source after the import.
+fn print(arguments: &Import, format: Format, copied: &Copied, latest: Option<i64>) -> Result<(), Failure> {
+    let (name, &Copied { keys, leases, bytes, source_revision, revision }) = (arguments.name.as_str(), copied);
     let text = match format {
         Format::Json => json!({
             "name": name, "keys": keys, "leases": leases, "bytes": bytes, "revision": revision,
@@ -126,13 +163,13 @@ async fn import(
     Ok(writeln!(io::stdout(), "{text}")?)
 }
 
-/// Copies, follows and compares. Also returns the first revision of the keyspace.
+/// Copies, follows and compares. Also returns whether a client has put a key into the source meanwhile.
 async fn copy(
     mut mirror: Mirror<'_, impl Target>,
     arguments: &Import,
     progress: &Progress,
     switched: impl Future<Output = ()>,
-) -> Result<(mirror::Copied, u64), Failure> {
+) -> Result<(Copied, bool), Failure> {
     let mut differences = mirror.pass("copying").await?;
     if arguments.follow {
         progress.notice(&format!(
@@ -154,5 +191,5 @@ async fn copy(
         differences = mirror.pass("comparing").await?;
         failed_comparisons += usize::from(differences > 0);
     }
-    mirror.finish().await
+    Ok((mirror.finish().await?, mirror.has_seen_put()))
 }

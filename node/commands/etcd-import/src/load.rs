@@ -25,6 +25,8 @@ const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a load is checked. A check also keeps the store from removing an idle load.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest TTL of an etcd with default settings.
+pub(crate) const MIN_TTL_S: u64 = 2;
 
 /// The requests of a load. Each can be repeated.
 pub trait Target: Store {
@@ -62,6 +64,16 @@ pub(crate) struct Load<'a, T> {
     unsent: Vec<Record>,
     unsent_bytes: usize,
     checked_at: Instant,
+}
+
+/// The content of a finished import.
+pub(crate) struct Copied {
+    pub(crate) keys: u64,
+    pub(crate) leases: usize,
+    pub(crate) bytes: u64,
+    pub(crate) source_revision: u64,
+    /// The first revision of the keyspace.
+    pub(crate) revision: u64,
 }
 
 /// Removes an unfinished import. Returns whether there was one.
@@ -165,12 +177,20 @@ impl<'a, T: Target> Load<'a, T> {
         Ok(())
     }
 
-    /// Returns the first revision of the keyspace.
-    pub(crate) async fn finish(&mut self, source_revision: u64) -> Result<u64, Failure> {
+    /// Lets the keyspace serve.
+    pub(crate) async fn finish(&mut self, source_revision: u64) -> Result<Copied, Failure> {
         // Check first, because the next request also succeeds if another run has finished the load.
         self.check().await?;
-        retry(self.progress, async || self.target.finish(&self.origin, self.ledger.tally(), source_revision).await)
-            .await
+        let Self { target, origin, ledger, .. } = &*self;
+        let revision =
+            retry(self.progress, async || target.finish(origin, ledger.tally(), source_revision).await).await?;
+        Ok(Copied {
+            keys: ledger.keys(),
+            leases: ledger.leases().len(),
+            bytes: ledger.bytes(),
+            source_revision,
+            revision,
+        })
     }
 }
 

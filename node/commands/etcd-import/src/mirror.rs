@@ -21,7 +21,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use indicatif::BinaryBytes;
 use tokio::time::{Instant, sleep};
 
-use crate::load::{Load, Target};
+use crate::load::{Copied, Load, MIN_TTL_S, Target};
 use crate::pager::{ALL, PageRequest, Pager};
 use crate::progress::Progress;
 use crate::source::{Source, Watch, Watched, explain};
@@ -29,8 +29,6 @@ use crate::source::{Source, Watch, Watched, explain};
 /// Interval at which the lag is measured.
 const LAG_INTERVAL: Duration = Duration::from_millis(250);
 const CONCURRENT_LEASES: usize = 16;
-/// TTL of a lease that has ended after the copied revision. Its keys are then deleted, as in the source.
-const ENDED_TTL_S: u64 = 2;
 
 pub(crate) struct Mirror<'a, T> {
     source: &'a Source<'a>,
@@ -43,17 +41,6 @@ pub(crate) struct Mirror<'a, T> {
     has_seen_put: bool,
     /// The start of the last pass, if it has found no difference.
     compared_at: Option<Instant>,
-}
-
-/// The content of a finished import.
-pub(crate) struct Copied {
-    pub(crate) keys: u64,
-    pub(crate) leases: usize,
-    pub(crate) bytes: u64,
-    /// The revision of the source.
-    pub(crate) revision: i64,
-    /// Whether a client has put a key into the source during the import.
-    pub(crate) has_seen_put: bool,
 }
 
 impl<'a, T: Target> Mirror<'a, T> {
@@ -197,28 +184,24 @@ impl<'a, T: Target> Mirror<'a, T> {
         self.compared_at.is_some_and(|began| self.last_put_at < began)
     }
 
-    /// Copies the leases, and lets the keyspace serve. Also returns its first revision.
-    pub(crate) async fn finish(mut self) -> Result<(Copied, u64), Failure> {
+    /// Whether a client has put a key into the source during the import.
+    pub(crate) fn has_seen_put(&self) -> bool {
+        self.has_seen_put
+    }
+
+    /// Copies the leases, and lets the keyspace serve.
+    pub(crate) async fn finish(&mut self) -> Result<Copied, Failure> {
         let (source, attached) = (self.source, self.load.ledger.attached_leases());
         let mut ids = BTreeSet::from_iter(source.leases().await?);
         ids.extend(self.load.ledger.leases().chain(attached.iter().copied()));
         let ttls = stream::iter(ids).map(async |lease| source.ttl_s(lease).await.map(|ttl_s| (lease, ttl_s)));
         let ttls: Vec<_> = ttls.buffer_unordered(CONCURRENT_LEASES).try_collect().await?;
         for (lease, ttl_s) in ttls {
-            let ttl_s = ttl_s.or(attached.contains(&lease).then_some(ENDED_TTL_S));
+            // A lease can end after the copied revision. Its keys are then deleted soon, as in the source.
+            let ttl_s = ttl_s.or(attached.contains(&lease).then_some(MIN_TTL_S));
             self.load.apply(Row::Lease { lease, ttl_ms: ttl_s.map(|ttl_s| ttl_s.saturating_mul(1000)) }).await?;
         }
-        let (revision, ledger) = (self.load.finish(self.revision.unsigned_abs()).await?, &self.load.ledger);
-        Ok((
-            Copied {
-                keys: ledger.keys(),
-                leases: ledger.leases().len(),
-                bytes: ledger.bytes(),
-                revision: self.revision,
-                has_seen_put: self.has_seen_put,
-            },
-            revision,
-        ))
+        self.load.finish(self.revision.unsigned_abs()).await
     }
 }
 
