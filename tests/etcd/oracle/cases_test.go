@@ -40,6 +40,7 @@ func TestLimitsAreTheSame(t *testing.T) {
 		}
 		p.finish(p.start(via, kvPut, &pb.PutRequest{Key: bytes.Repeat(key, 32<<10)}))
 		p.finish(p.start(via, kvRange, &pb.RangeRequest{Key: key, RangeEnd: []byte{0}}))
+		p.finish(p.start(via, kvRange, &pb.RangeRequest{Key: key, SortOrder: 7}))
 		p.finish(p.start(via, alarm, &pb.AlarmRequest{}))
 		p.finish(p.start(via, logIn, &pb.AuthenticateRequest{Name: "name", Password: "password"}))
 	}
@@ -159,7 +160,10 @@ func TestHandwrittenJSONHasTheSameEffect(t *testing.T) {
 		{"kv/put", `{"key": "YQ==", "lease": "one"}`},
 		{"kv/put", `{"key": "YQ==", "lease": 9223372036854775808}`},
 		{"kv/range", `{"key": "YQ==", "limit": 1.5}`},
-		{"kv/range", `{"key": "YQ==", "sort_order": "SIDEWAYS"}`},
+		{"kv/range", `{"key": "YQ==", "sort_order": 7}`},
+		{"kv/range", `{"key": "YQ", "limit": 1.0}`},
+		{"kv/range", `{"key": "YQ", "limit": "1e1"}`},
+		{"kv/put", `{"key": "-__-", "value": "YWI"}`},
 		{"kv/range", `{"key": "AA==", "range_end": "AA=="}`},
 	} {
 		c, responses := call{description: fmt.Sprint(request)}, [2]object{}

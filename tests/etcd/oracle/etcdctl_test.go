@@ -92,7 +92,7 @@ func TestEtcdctlInspectsWatchesAndElects(t *testing.T) {
 	}{
 		{"member list", ", started, ", members},
 		{"endpoint health --cluster", "is healthy", members},
-		{"endpoint status --cluster", ", 3.5.", members},
+		{"endpoint status --cluster", ", 3.6.18, 3.6.0, ", members},
 		{"defrag", "Finished", 1},
 		{"auth status", "Status: false", 1},
 		{"lease grant 60", "granted with TTL(60s)", 1},

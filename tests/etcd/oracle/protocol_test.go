@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"annulus.dev/tests/etcd/servers"
+	"github.com/gorilla/websocket"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -97,7 +99,7 @@ func TestProbesAreTheSame(t *testing.T) {
 	for _, endpoint := range p.sides[1] {
 		check(t, servers.Until(func() error { return expectPrefix(get(endpoint.address, "/readyz"), "200") }))
 		for _, target := range []string{
-			"/health", "/health?serializable=true&exclude=NOSPACE", "/livez", "/livez?verbose", "/livez/serializable_read",
+			"/version", "/health", "/health?serializable=true&exclude=NOSPACE", "/livez", "/livez?verbose", "/livez/serializable_read",
 			"/readyz?verbose", "/readyz?verbose&exclude=non_learner", "/readyz?exclude=data_corruption", "/readyz/linearizable_read?verbose=1",
 		} {
 			p.compare(endpoint.address+target, get(p.sides[0][0].address, target), get(endpoint.address, target))
@@ -140,5 +142,44 @@ func TestAFullKeyspaceHasAnAlarmUntilItHasRoom(t *testing.T) {
 			check(t, expectPrefix(get(address, "/health?exclude=NOSPACE"), "200"), expectPrefix(get(address, "/readyz"), "200"))
 		}
 		must(writer.Delete(t.Context(), "k1", clientv3.WithPrefix()))
+	}
+}
+
+// exchangeOverWebSocket sends each request after the response to the previous one. It returns these and `more` further responses.
+func (p *pair) exchangeOverWebSocket(address, path string, requests []string, more int) (responses []any) {
+	socket, _, err := (&websocket.Dialer{}).DialContext(p.Context(), "ws://"+address+"/v3/"+path, nil)
+	check(p.T, err)
+	defer socket.Close()
+	check(p.T, socket.SetReadDeadline(time.Now().Add(servers.Patience)))
+	for index := range len(requests) + more {
+		if index < len(requests) {
+			check(p.T, socket.WriteMessage(websocket.TextMessage, []byte(requests[index])))
+		}
+		var response object
+		check(p.T, socket.ReadJSON(&response))
+		responses = append(responses, normalize(child(response, "result")))
+	}
+	return responses
+}
+
+func TestStreamsOverWebSocketAreTheSame(t *testing.T) {
+	p := newPair(t, 0)
+	p.send(leaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: longTTL})
+	p.send(kvTxn, &pb.TxnRequest{Success: puts(0, 100, 5000, 0)})
+	run := func(address string) []any {
+		return slices.Concat(
+			p.exchangeOverWebSocket(address, "lease/keepalive", []string{`{"ID": 1}`, `{"ID": 2}`}, 0),
+			p.exchangeOverWebSocket(address, "watch", []string{
+				`{"create_request": {"key": "YQ=="}}`, `{"cancel_request": {}}`,
+				`{"create_request": {"key": "aw==", "range_end": "bA==", "start_revision": 2}}`,
+			}, 1))
+	}
+	expected := run(p.sides[0][0].address)
+	for _, endpoint := range p.sides[1] {
+		p.compare(endpoint.address, expected, run(endpoint.address))
+		otherSite := http.Header{"Origin": {"https://other.example"}}
+		if _, response, _ := (&websocket.Dialer{}).Dial("ws://"+endpoint.address+"/v3/watch", otherSite); response.StatusCode != 403 {
+			t.Errorf("%s has responded to the page of another site with %s", endpoint.address, response.Status)
+		}
 	}
 }

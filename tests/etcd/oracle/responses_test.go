@@ -41,6 +41,13 @@ func revisionOf(response object) int64 { return number(child(response, "header")
 
 // normalize replaces the values that also differ between two etcds.
 func normalize(response object) object {
+	// For older clients, errors of Annulus also have the fields of etcd 3.5.
+	if response["message"] != nil && response["error"] == response["message"] {
+		delete(response, "error")
+	}
+	for _, field := range []string{"grpc_code", "http_code", "http_status"} {
+		delete(child(response, "error"), field)
+	}
 	header := child(response, "header")
 	for _, field := range []string{"cluster_id", "member_id", "raft_term"} {
 		if _, isText := header[field].(string); isText {

@@ -48,7 +48,7 @@ func StartEtcd(program string, files ...string) (*Store, error) {
 			"ETCD_DATA_DIR=" + filepath.Join(store.folder, "etcd"), "ETCD_UNSAFE_NO_FSYNC=true", "ETCD_LOG_LEVEL=error",
 			"ETCD_LISTEN_CLIENT_URLS=" + client, "ETCD_ADVERTISE_CLIENT_URLS=" + client,
 			"ETCD_LISTEN_PEER_URLS=" + peer, "ETCD_INITIAL_ADVERTISE_PEER_URLS=" + peer, "ETCD_INITIAL_CLUSTER=default=" + peer,
-			"ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s",
+			"ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL=5s",
 		})
 	})
 }

@@ -1,17 +1,22 @@
-//! The JSON form of fields, as in the gateway of etcd 3.5.
+//! The JSON form of fields, as in the gateway of etcd 3.6.
 //!
 //! Bytes are base64, numbers of 64 bits are strings, and defaults are omitted. A request may also have plain numbers, `null`,
-//! names in camel case, and unknown fields.
+//! names in camel case, base64 for URLs or without padding, and unknown fields.
 
 use std::io::Write;
 
 use base64::Engine;
-use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-const BASE64: GeneralPurpose =
-    GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
+const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
+    .with_decode_allow_trailing_bits(true)
+    .with_decode_padding_mode(DecodePaddingMode::Indifferent);
+const BASE64: GeneralPurpose = GeneralPurpose::new(&base64::alphabet::STANDARD, LENIENT);
+const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&base64::alphabet::URL_SAFE, LENIENT);
+/// A double has every whole number below this one.
+const MAX_EXACT: f64 = (1_u64 << 53) as f64;
 const INFALLIBLE: &str = "a vector accepts all bytes";
 
 /// A message or a field. `names` has the values of an enumeration, and is empty for other types.
@@ -50,6 +55,12 @@ fn camel_case(name: &str) -> impl Iterator<Item = u8> {
     pairs.map(|(before, byte)| if before == b'_' { byte.to_ascii_uppercase() } else { byte })
 }
 
+/// Reads a number such as `10.0` or `1e6`.
+fn whole_number(value: &Value) -> Option<i64> {
+    let number = value.as_f64().or_else(|| value.as_str()?.parse().ok())?;
+    (number.fract() == 0.0 && number.abs() < MAX_EXACT).then_some(number as i64)
+}
+
 macro_rules! integers {
     ($($type:ty: $read:ident),*) => {$(
         impl Json for $type {
@@ -58,7 +69,8 @@ macro_rules! integers {
             }
 
             fn read_json(value: &Value, _: &[&str]) -> Result<Self, String> {
-                Ok(value.$read().or_else(|| value.as_str()?.parse().ok()).ok_or("expected an integer of 64 bits")?)
+                let exact = value.$read().or_else(|| value.as_str()?.parse().ok());
+                Ok(exact.or_else(|| whole_number(value)?.try_into().ok()).ok_or("expected an integer of 64 bits")?)
             }
         }
     )*};
@@ -109,9 +121,14 @@ impl Json for Bytes {
     }
 
     fn read_json(value: &Value, _: &[&str]) -> Result<Self, String> {
-        // Some encoders break long lines.
-        let decode = |text: &str| BASE64.decode(text).or_else(|_| BASE64.decode(text.replace(['\r', '\n'], ""))).ok();
-        Ok(value.as_str().and_then(decode).ok_or("expected a string in base64, with padding")?.into())
+        let decode = |text: &str| {
+            BASE64.decode(text).ok().or_else(|| {
+                // Some encoders break long lines.
+                let text = text.replace(['\r', '\n'], "");
+                BASE64.decode(&text).or_else(|_| BASE64_FOR_URLS.decode(&text)).ok()
+            })
+        };
+        Ok(value.as_str().and_then(decode).ok_or("expected a string in base64")?.into())
     }
 }
 

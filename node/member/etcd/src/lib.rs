@@ -1,4 +1,4 @@
-//! The protocol of etcd 3.5, as gRPC and as JSON. This crate does no I/O.
+//! The protocol of etcd 3.6, as gRPC and as JSON. This crate does no I/O.
 //!
 //! ```text
 //!  bytes ─▶ splitter ─▶ format ─▶ messages ─▶ plan ─▶ transaction of a keyspace

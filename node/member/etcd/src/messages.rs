@@ -1,4 +1,4 @@
-//! The messages that members serve, with the names and tags of <https://etcd.io/docs/v3.5/dev-guide/api_reference_v3/>.
+//! The messages that members serve, with the names and tags of <https://etcd.io/docs/v3.6/dev-guide/api_reference_v3/>.
 //!
 //! A `oneof` is written as separate fields, which have the same encoding. Messages with the same fields share one type.
 
@@ -313,6 +313,9 @@ messages! {
         7 raft_applied_index as "raftAppliedIndex": u64 = uint64,
         8 errors: Vec<String> = string repeated,
         9 db_size_in_use as "dbSizeInUse": i64 = int64,
+        11 storage_version as "storageVersion": String = string,
+        12 db_size_quota as "dbSizeQuota": i64 = int64,
+        13 downgrade_info as "downgradeInfo": Option<Empty> = message,
     }
     /// Reports whether clients need credentials.
     AuthStatusResponse {

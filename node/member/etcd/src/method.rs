@@ -98,6 +98,11 @@ impl Method {
         matches!(self, Self::Watch | Self::KeepAlive | Self::Observe | Self::HealthWatch)
     }
 
+    /// Whether the call can have several requests.
+    pub fn is_duplex(self) -> bool {
+        matches!(self, Self::Watch | Self::KeepAlive)
+    }
+
     /// Whether the call has the HTTP method GET.
     pub fn is_get(self, format: Format) -> bool {
         format == Format::Json && matches!(self, Self::Health | Self::Probe | Self::Version)
@@ -134,7 +139,7 @@ pub fn unimplemented(path: &str, format: Format) -> Status {
         Some((_, remedy)) => Status::new(Code::Unimplemented, format!("Annulus does not have this call; {remedy}")),
         None => {
             let code = if format == Format::Grpc { Code::Unimplemented } else { Code::NotFound };
-            Status::new(code, "this call is unknown; Annulus serves the API of etcd 3.5")
+            Status::new(code, "this call is unknown; Annulus serves the API of etcd 3.6")
         }
     }
 }

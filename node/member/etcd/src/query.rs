@@ -93,7 +93,7 @@ impl Order {
             (2, 0..=2) => Field::CreateRevision,
             (3, 0..=2) => Field::ModRevision,
             (4, 0..=2) => Field::Value,
-            _ => return Err(Status::invalid("`sort_order` must be 0 to 2, and `sort_target` 0 to 4")),
+            _ => return Err(Status::INVALID_SORT),
         };
         Ok(Some(Self { field, is_descending: request.sort_order == 2 }))
     }

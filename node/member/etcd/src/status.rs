@@ -77,6 +77,7 @@ statuses! {
     LEASE_PROVIDED: InvalidArgument, "etcdserver: lease is provided";
     TOO_MANY_OPERATIONS: InvalidArgument, "etcdserver: too many operations in txn request";
     DUPLICATE_KEY: InvalidArgument, "etcdserver: duplicate key given in txn request";
+    INVALID_SORT: InvalidArgument, "etcdserver: invalid sort option";
     TOO_LARGE: InvalidArgument, "etcdserver: request is too large";
     COMPACTED: OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FUTURE_REVISION: OutOfRange, "etcdserver: mvcc: required revision is a future revision";
@@ -143,16 +144,17 @@ impl Status {
         utf8_percent_encode(&self.message, ESCAPED).to_string()
     }
 
-    /// Returns the JSON body for a call with one response.
+    /// Returns the JSON body for a call with one response. Clients for etcd 3.5 need `error`.
     pub fn to_json(&self) -> Bytes {
         let (code, text) = (self.code as u8, Value::from(&*self.message));
         format!(r#"{{"error":{text},"code":{code},"message":{text}}}"#).into()
     }
 
-    /// Returns the last line of a JSON stream.
+    /// Returns the last line of a JSON stream. Clients for etcd 3.5 need the fields besides `code` and `message`.
     pub fn to_json_line(&self) -> Bytes {
         let (code, (http, name), text) = (self.code as u8, self.code.http(), Value::from(&*self.message));
-        let error = format!(r#""grpc_code":{code},"http_code":{http},"message":{text},"http_status":"{name}""#);
+        let error =
+            format!(r#""code":{code},"grpc_code":{code},"http_code":{http},"message":{text},"http_status":"{name}""#);
         format!("{{\"error\":{{{error}}}}}\n").into()
     }
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use http::header::CACHE_CONTROL;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::closable::Closable;
@@ -110,6 +110,17 @@ struct State {
     /// Its place in a quota of connections.
     place: Option<Reservation>,
     handover: Option<Handover>,
+    upgrade: Option<oneshot::Sender<Upgraded>>,
+}
+
+/// A stream that continues with another protocol.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "websocket"), expect(dead_code, reason = "there is no other protocol"))]
+pub(crate) struct Upgraded {
+    pub(crate) stream: Stream,
+    pub(crate) write_timeout: Duration,
+    /// It keeps the place in the quota.
+    pub(crate) connection: Arc<Connection>,
 }
 
 /// A stream that hyper has dropped.
@@ -136,6 +147,7 @@ impl Connection {
                 returned: None,
                 place: None,
                 handover: None,
+                upgrade: None,
             }),
             unread: (!is_http1).then(UnreadParts::new),
             head_sent: Notify::new(),
@@ -192,6 +204,18 @@ impl Connection {
     /// Makes the server send the body of the current response itself.
     pub(crate) fn hand_over(&self, handover: Handover) {
         self.state().handover = Some(handover);
+    }
+
+    /// Requests the stream after the current response, which must have the status 101.
+    #[cfg(feature = "websocket")]
+    pub(crate) fn upgrade(&self) -> oneshot::Receiver<Upgraded> {
+        let (sender, receiver) = oneshot::channel();
+        self.state().upgrade = Some(sender);
+        receiver
+    }
+
+    pub(crate) fn take_upgrade(&self) -> Option<oneshot::Sender<Upgraded>> {
+        self.state().upgrade.take()
     }
 
     /// Waits until hyper has sent everything before the body of a handover.

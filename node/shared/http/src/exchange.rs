@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, HeaderValue};
-use http::{Method, Request, Version};
+use http::{Method, Request, StatusCode, Version};
 use hyper::body::Body as _;
 
 use crate::connection::Connection;
@@ -89,7 +89,7 @@ impl<'a> Exchange<'a> {
                 closes = true;
             }
             // HTTP/2 has a frame for this.
-            if closes {
+            if closes && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
         }

@@ -44,6 +44,8 @@ mod sink;
 mod tls;
 mod unread_parts;
 pub mod upload;
+#[cfg(feature = "websocket")]
+pub mod websocket;
 
 pub use body::{Body, Trailers};
 pub use closable::{Closable, Sockets};

@@ -9,9 +9,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use http::Version;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::frame;
@@ -38,6 +40,8 @@ pub struct RequestBody(Inner);
 enum Inner {
     Plain(Incoming),
     Shared(Arc<Mutex<Shared>>),
+    /// The messages of a WebSocket.
+    Messages(mpsc::Receiver<Bytes>),
 }
 
 #[derive(Debug)]
@@ -144,6 +148,18 @@ impl Drop for Shared {
     }
 }
 
+impl RequestBody {
+    /// Creates a body that has the messages of a channel.
+    pub fn of_messages(messages: mpsc::Receiver<Bytes>) -> Self {
+        Self(Inner::Messages(messages))
+    }
+
+    /// Whether the body can continue after the response has started. With HTTP/1, that needs a WebSocket.
+    pub fn is_duplex(&self, version: Version) -> bool {
+        version == Version::HTTP_2 || matches!(self.0, Inner::Messages(_))
+    }
+}
+
 impl From<Incoming> for RequestBody {
     fn from(body: Incoming) -> Self {
         Self(Inner::Plain(body))
@@ -158,12 +174,14 @@ impl Body for RequestBody {
         match &mut self.0 {
             Inner::Plain(body) => Pin::new(body).poll_frame(cx).map_err(BodyError::from),
             Inner::Shared(shared) => lock(shared).poll_frame(cx),
+            Inner::Messages(messages) => messages.poll_recv(cx).map(|message| Some(Ok(Frame::data(message?)))),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Inner::Plain(body) => body.is_end_stream(),
+            Inner::Messages(_) => false,
             Inner::Shared(shared) => {
                 let Shared { rest, joined, error, .. } = &*lock(shared);
                 joined.is_empty() && error.is_none() && rest.as_ref().is_none_or(Incoming::is_end_stream)
@@ -174,6 +192,7 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Inner::Plain(body) => body.size_hint(),
+            Inner::Messages(_) => SizeHint::default(),
             Inner::Shared(shared) => {
                 let Shared { rest, joined, .. } = &*lock(shared);
                 let unread = rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact());

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::body::Body;
 use crate::closable::Sockets;
-use crate::connection::{Connection, Returned, Stream, TimedStream, Timeouts};
+use crate::connection::{Connection, Returned, Stream, TimedStream, Timeouts, Upgraded};
 use crate::framing::{Fault, MAX_HEAD_BYTES};
 use crate::handover::Handover;
 use crate::http2;
@@ -263,6 +263,10 @@ impl Accepted {
             tracing::debug!(%error, "a connection ended with an error");
         }
         let Some(Returned { mut stream, mut held_back, mut lingers }) = connection.returned() else { return };
+        if let Some(upgrade) = connection.take_upgrade().filter(|_| ended.is_ok()) {
+            let connection = Arc::clone(&connection);
+            return drop(upgrade.send(Upgraded { stream, write_timeout: timeouts.write, connection }));
+        }
         let error = match ended {
             Ok(Some(handover)) => {
                 let Err(error) = handover.send(&mut stream, timeouts.write).await else { return };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use annulus_etcd::messages::{AuthStatusResponse, Member, MemberListResponse, ResponseHeader};
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
+use annulus_http::websocket::Upgrade;
 use annulus_http::{Body, Connection, Exchange, Kind, Memory, Problem, RequestBody, Response, upload};
 use bytes::Bytes;
 use http::request::Parts;
@@ -34,11 +35,12 @@ impl Port {
     pub(super) async fn respond(
         self,
         connection: Arc<Connection>,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> Result<Response, Infallible> {
+        let (method, format) = method_of(request.uri()).unwrap_or((Method::Other, Format::Json));
+        let upgrade = method.is_duplex().then(|| Upgrade::of(&mut request)).flatten();
         let exchange = Exchange::new(&connection, &request);
         let (parts, body) = request.into_parts();
-        let (method, format) = method_of(&parts.uri).unwrap_or((Method::Other, Format::Json));
         let format = if parts.version == Version::HTTP_2 { format } else { Format::Json };
         let result =
             self.handle(&exchange, method, format, &parts, body).await.map_err(|status| method.report(format, status));
@@ -47,7 +49,10 @@ impl Port {
             exchange.linger();
         }
         let closes = exchange.fault().is_some();
-        let response = result.unwrap_or_else(|status| status.to_response(format, method).map(Body::from));
+        let mut response = result.unwrap_or_else(|status| status.to_response(format, method).map(Body::from));
+        if let Some(upgrade) = upgrade {
+            response = upgrade.respond(&connection, response);
+        }
         Ok(exchange.finish(Ok(response), closes))
     }
 
@@ -86,10 +91,9 @@ impl Port {
                 return self.respond_once(exchange, method, format, path, request).await;
             }
         };
-        // With HTTP/1, the requests must end before the responses start.
-        let requests = match parts.version {
-            Version::HTTP_2 => Requests::new(format, Bytes::new(), Some(body)),
-            _ => Requests::new(format, self.read(body).await?, None),
+        let requests = match body.is_duplex(parts.version) {
+            true => Requests::new(format, Bytes::new(), Some(body)),
+            false => Requests::new(format, self.read(body).await?, None),
         };
         let needs_leader = parts.headers.get(format.leader_header()).is_some_and(|value| value == "true");
         let call = streams::Call { method, path: path.to_owned(), format, needs_leader };

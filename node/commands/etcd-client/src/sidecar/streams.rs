@@ -22,6 +22,8 @@ use crate::responses::{Piece, Responses};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A connection that has lasted this long counts as working, also without a response.
 const STABLE_AFTER: Duration = Duration::from_secs(3);
+/// Number of attempts at a busy member, before another one is tried.
+const BUSY_ATTEMPTS: u32 = 8;
 /// Waiting requests share a frame up to this size. Members of older releases end a connection with thousands of small frames.
 const FRAME_BYTES: usize = 8 * 1024;
 
@@ -161,18 +163,22 @@ impl Stream {
                 Failure::Status(status) => (status.code == Code::Unauthenticated, status.is_busy()),
                 _ => (false, false),
             };
-            // Only the sidecar knows the revisions of quiet watches, so it waits out a limit for a stream that has started.
-            let continues =
-                if is_busy { self.started.is_none() } else { self.upstream.is_temporary(link.as_ref().ok(), &failure) };
+            // A limit can be that of the subject, so the sidecar does not leave its member at once.
+            if let Some(link) = link.as_ref().ok().filter(|_| is_busy && self.failures.0.is_multiple_of(BUSY_ATTEMPTS))
+            {
+                self.upstream.channel.abandon(link);
+            }
+            let continues = is_busy || self.upstream.is_temporary(link.as_ref().ok(), &failure);
             if !continues || self.forwards_rest.take() == Some(true) {
                 return Err(status_of(failure));
             }
             if self.failures.1.elapsed() > RETRY_FOR {
                 self.upstream.warn_of_stream(self.call.method, &failure);
-                if is_rejected || is_busy {
+                // A started stream waits out a limit, because only the sidecar knows the revisions of its quiet watches.
+                if is_rejected || (is_busy && self.started.is_some()) {
                     return Err(status_of(failure));
                 }
-                if self.call.needs_leader {
+                if self.call.needs_leader && !is_busy {
                     return Err(Status::NO_LEADER);
                 }
             }

@@ -196,6 +196,7 @@ impl<R: Router> Call<R> {
             let wait = OPTIONAL_LEADER_WAIT.min(self.timeout() / 2);
             match self.send(request(&Read::Status, Consistency::Linearizable), wait).await {
                 Ok(response) if is_status => return Ok(response),
+                Err(status) if !is_status && status.is_busy() => return Err(status),
                 _ => {}
             }
         }

@@ -4,8 +4,8 @@ use annulus_access::Clients;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{self, Header, Output, Read};
 use annulus_etcd::messages::{
-    AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, HeaderResponse, Member,
-    MemberListResponse, ResponseHeader, StatusResponse,
+    AlarmRequest, AlarmResponse, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
+    Member, MemberListResponse, ResponseHeader, StatusResponse,
 };
 use annulus_etcd::{Code, Format, Method, Status};
 use annulus_http::response::json;
@@ -19,14 +19,15 @@ use super::health::alarms;
 use crate::http::state::edge::Edge;
 use crate::router::{Leadership, Router};
 
-/// The release of etcd whose behaviour clients can expect. Kubernetes requests the progress of watches only from 3.5.13.
-const VERSION: &str = "3.5.35";
+/// The release of etcd whose behaviour clients can expect. Client 3.7 can reject earlier ones.
+const VERSION: &str = "3.6.18";
+const MINOR_VERSION: &str = "3.6.0";
 /// Actions of an [`AlarmRequest`].
 const GET_ALARMS: i32 = 0;
 const ACTIVATE_ALARM: i32 = 1;
 
 pub(super) fn version() -> Response {
-    json(format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}"#).into())
+    json(format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"{MINOR_VERSION}","storage":"{MINOR_VERSION}"}}"#).into())
 }
 
 /// Returns the password as the token, so that every member accepts it.
@@ -111,6 +112,9 @@ pub(super) async fn describe<R: Router>(call: &Call<R>, method: Method, is_tls: 
                 raft_index: state.revision,
                 raft_applied_index: state.revision,
                 errors,
+                storage_version: MINOR_VERSION.to_owned(),
+                db_size_quota: status.settings.quota_bytes.cast_signed(),
+                downgrade_info: Some(Empty {}),
             })
         }
         Method::AuthStatus => {

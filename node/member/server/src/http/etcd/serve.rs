@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use annulus_etcd::messages::Empty;
 use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
+use annulus_http::websocket::Upgrade;
 use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, RequestBody, Response, upload};
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::request::Parts;
@@ -42,8 +43,9 @@ pub(crate) async fn respond<R: Router>(
     connection: &Connection,
     method: Method,
     format: Format,
-    request: Request<RequestBody>,
+    mut request: Request<RequestBody>,
 ) -> Response {
+    let upgrade = (format == Format::Json && method.is_duplex()).then(|| Upgrade::of(&mut request)).flatten();
     let exchange = Exchange::new(connection, &request);
     let (parts, body) = request.into_parts();
     let credentials = Credentials::new(Rc::clone(gate), connection.source(), method, &parts.headers);
@@ -63,6 +65,9 @@ pub(crate) async fn respond<R: Router>(
     let mut response = result.unwrap_or_else(|status| status.to_response(received.format, method).map(Body::from));
     if is_busy {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    if let Some(upgrade) = upgrade {
+        response = upgrade.respond(connection, response);
     }
     let mut closes = exchange.fault().is_some();
     if let Some(body) = &mut received.body {
@@ -150,9 +155,9 @@ impl<R: Router> Received<'_, R> {
 
     /// With HTTP/1, a stream of requests must end before its responses start.
     async fn requests(&mut self, limit: usize) -> Result<Requests, Status> {
-        let (resources, is_stream) = (&self.edge.resources, matches!(self.method, Method::Watch | Method::KeepAlive));
+        let (resources, is_stream) = (&self.edge.resources, self.method.is_duplex());
         let body = self.body.take().expect("each call reads its body once");
-        if self.format == Format::Grpc || (is_stream && self.parts.version == Version::HTTP_2) {
+        if self.format == Format::Grpc || (is_stream && body.is_duplex(self.parts.version)) {
             return Requests::streamed(resources, self.format, body, limit);
         }
         let read = resources.read_body(self.body.insert(body), limit).await;
