@@ -12,7 +12,7 @@ use http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::handover::Part;
+use crate::part::Part;
 use crate::patience::Patience;
 use crate::unread_parts::{PART_BYTES, Turn, UnreadParts};
 

@@ -12,15 +12,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::framing::MAX_HEAD_BYTES;
+use crate::part::Part;
 use crate::patience::Patience;
-
-/// A part of a body.
-#[derive(Debug)]
-pub(crate) struct Part {
-    pub(crate) bytes: Bytes,
-    /// If the part starts a chunk: the bytes of further parts in that chunk.
-    pub(crate) following_bytes: usize,
-}
 
 /// The rest of a connection's last response.
 #[derive(Debug)]

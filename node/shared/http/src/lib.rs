@@ -30,6 +30,7 @@ mod malformed;
 mod memory;
 mod memory_limit;
 pub mod metrics;
+mod part;
 mod patience;
 #[cfg(feature = "tls")]
 pub mod probes;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::body::Body;
-use crate::handover::Part;
+use crate::part::Part;
 use crate::patience::Patience;
 
 /// The sending side of a response body.

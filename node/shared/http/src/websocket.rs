@@ -19,7 +19,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::connection::{Connection, Upgraded};
-use crate::handover::Part;
+use crate::part::Part;
 use crate::patience::Patience;
 use crate::request_body::RequestBody;
 use crate::response::Response;
