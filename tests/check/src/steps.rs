@@ -103,6 +103,13 @@ const ORACLE: Step = Step {
 };
 
 /// Default values for the linters of the driver for Kubernetes' storage tests. They compile large parts of Kubernetes.
+const GO_PROGRAM: Step = Step {
+    folder: "tests/etcd/clients/go",
+    environment: WITHOUT_CGO,
+    inputs: Some(Inputs { package: "annulus-check", paths: &["tests/etcd/clients/go"] }),
+    ..CHECK
+};
+
 const STORAGE_TESTS: Step = Step {
     folder: "tests/etcd/kubernetes",
     environment: WITHOUT_CGO,
@@ -285,7 +292,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "ruff-format",
-        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/monitoring tests/slow",
+        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/etcd tests/monitoring tests/slow",
         needs: &[Tool::Ruff],
         ..CHECK
     },
@@ -371,6 +378,8 @@ pub(crate) const STEPS: &[Step] = &[
         needs: &[Tool::Maven],
         ..CHECK
     },
+    Step { name: "etcd-go-vet", command: "go vet ./...", needs: &[Tool::Go], ..GO_PROGRAM },
+    Step { name: "etcd-go-lint", command: "staticcheck ./...", needs: &[Tool::Staticcheck], ..GO_PROGRAM },
     Step { name: "etcd-storage-vet", command: "go vet ./...", needs: &[Tool::Go], ..STORAGE_TESTS },
     Step { name: "etcd-storage-lint", command: "staticcheck ./...", needs: &[Tool::Staticcheck], ..STORAGE_TESTS },
     // Builds the binary that the README's first command runs.
