@@ -20,7 +20,7 @@ func (s *Store) Run(member int, arguments ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*Patience)
 	defer cancel()
 	command := exec.CommandContext(ctx, os.Getenv("ANNULUS_BIN"), arguments...)
-	command.Env = []string{"ANNULUS_ENDPOINT=" + s.Members[member].Address}
+	command.Env = s.Environment(s.Members[member].Address, "admin")
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("annulus %v: %w\n%s", arguments, err, output)
 	}

@@ -29,6 +29,7 @@ type Member struct {
 	command, environment []string
 	log                  string
 	process              *exec.Cmd
+	isSecured            bool
 }
 
 // Start starts the process with its previous data.
@@ -75,8 +76,11 @@ func (m *Member) Wait() error {
 	return err
 }
 
-// AwaitReads waits until the member serves a linearizable read.
+// AwaitReads waits until the member serves a linearizable read. A member that requires credentials must only be ready.
 func (m *Member) AwaitReads() error {
+	if m.isSecured {
+		return Until(func() error { return send("GET", m.Address+"/readyz", nil, nil) })
+	}
 	return Until(func() error { return send("POST", m.Address+"/v3/kv/range", map[string]string{"key": "AA=="}, nil) })
 }
 

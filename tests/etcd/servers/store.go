@@ -19,6 +19,8 @@ type Store struct {
 	settings []string
 	folder   string
 	sockets  []int
+	// The folder of StartSecured, or empty.
+	certificates string
 }
 
 // StartTested starts three members of the program in ANNULUS_BIN, with additional environment variables.
@@ -91,9 +93,10 @@ func (s *Store) StartSidecar() (string, error) {
 		return "", err
 	}
 	command := []string{
-		os.Getenv("ANNULUS_BIN"), "sidecar", "--listen=0", "--endpoint", s.Members[0].Address, "--keyspace=default", "--etcd-listen", address,
+		os.Getenv("ANNULUS_BIN"), "sidecar", "--listen=0", "--keyspace=default", "--etcd-listen", address,
 	}
 	sidecar := &Member{Address: address, command: command, log: filepath.Join(s.folder, "sidecar.log")}
+	sidecar.environment = s.Environment(s.Members[0].Address, "user-programs")
 	s.sidecars = append(s.sidecars, sidecar)
 	if err := sidecar.Start(); err != nil {
 		return "", err

@@ -1,14 +1,18 @@
-// Check puts, watches and locks with etcd's Go client, and finds gRPC servers through its resolver. Arguments: an endpoint and a prefix.
+// Check puts, watches and locks with etcd's Go client, and finds gRPC servers through its resolver.
+// The arguments are a URL, a prefix for keys, and with https the folder of the credentials.
 //
 // go.mod has the newest client, and old.mod has 3.5.0, which sends its whole target as the authority.
 package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -24,7 +28,13 @@ import (
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:2], DialTimeout: 20 * time.Second, RejectOldCluster: true}))
+	config := clientv3.Config{Endpoints: os.Args[1:2], DialTimeout: 20 * time.Second, RejectOldCluster: true}
+	for _, folder := range os.Args[3:] {
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		config.TLS.RootCAs.AppendCertsFromPEM(must(os.ReadFile(folder + "/ca.crt")))
+		config.Username, config.Password = "programs", strings.TrimSpace(string(must(os.ReadFile(folder+"/token"))))
+	}
+	client := must(clientv3.New(config))
 	key, name := os.Args[2]+"/key", os.Args[2]+"/lock"
 	events := client.Watch(ctx, key)
 	must(client.Put(ctx, key, "one"))

@@ -3,17 +3,29 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
+import io.etcd.jetcd.ClientBuilder;
 import io.etcd.jetcd.KV;
 import io.etcd.jetcd.Lease;
 import io.etcd.jetcd.Lock;
 import io.etcd.jetcd.lock.LockResponse;
 import io.etcd.jetcd.options.WatchOption;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.concurrent.CompletableFuture;
 
-/** Puts, watches and locks with jetcd. The arguments are a URL and a prefix for keys. */
+/**
+ * Puts, watches and locks with jetcd.
+ * The arguments are a URL, a prefix for keys, and with https the folder of the credentials.
+ */
 final class Check {
   public static void main(String[] arguments) throws Exception {
-    try (Client client = Client.builder().endpoints(arguments[0]).build()) {
+    ClientBuilder builder = Client.builder().endpoints(arguments[0]);
+    if (arguments.length > 2) {
+      String token = Files.readString(Path.of(arguments[2], "token")).strip();
+      builder.sslContext(tls -> tls.trustManager(Path.of(arguments[2], "ca.crt").toFile()));
+      builder.user(ByteSequence.from("programs", UTF_8)).password(ByteSequence.from(token, UTF_8));
+    }
+    try (Client client = builder.build()) {
       putAndWatch(client, ByteSequence.from(arguments[1] + "/key", UTF_8));
       lock(client, ByteSequence.from(arguments[1] + "/lock", UTF_8));
     }

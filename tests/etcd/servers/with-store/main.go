@@ -1,9 +1,11 @@
 // With-store runs a command against a temporary store.
 //
-//	with-store [-kill] [-sidecar] COMMAND [ARGUMENT...]
+//	with-store [-kill] [-sidecar] [-tls] COMMAND [ARGUMENT...]
 //
 // The command gets a URL as its first argument. Like a Service in Kubernetes, that address passes each connection to a running member.
 // With -sidecar, the URL is that of a sidecar. ANNULUS_ENDPOINT always has the address of the members.
+//
+// With -tls, the members require TLS and credentials. CREDENTIALS then names the folder with their files.
 //
 // With -kill, the members are killed and restarted in turn. A write that is in progress during a kill has an unknown outcome. If the
 // command can't repeat a write, it can delay the next kill with a lock on the file in KILL_LOCK.
@@ -38,20 +40,30 @@ const notice = 200 * time.Millisecond
 func main() {
 	kills := flag.Bool("kill", false, "kill and restart the members in turn")
 	sidecar := flag.Bool("sidecar", false, "connect the command through a sidecar")
+	secured := flag.Bool("tls", false, "require TLS and credentials")
 	flag.Parse()
-	if err := run(*kills, *sidecar, flag.Args()); err != nil {
+	if err := run(*kills, *sidecar, *secured, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "with-store:", err)
 		os.Exit(1)
 	}
 }
 
-func run(kills, sidecar bool, words []string) (err error) {
+func run(kills, sidecar, secured bool, words []string) (err error) {
 	if len(words) == 0 {
 		return errors.New("the command is missing")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := servers.StartTested()
+	credentials, err := os.MkdirTemp("", "annulus-credentials-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(credentials)
+	start, scheme := func(string) (*servers.Store, error) { return servers.StartTested() }, "http://"
+	if secured {
+		start, scheme = servers.StartSecured, "https://"
+	}
+	store, err := start(credentials)
 	if err != nil {
 		return err
 	}
@@ -64,13 +76,14 @@ func run(kills, sidecar bool, words []string) (err error) {
 	go balance(listener, store.Addresses())
 	address := listener.Addr().String()
 	if sidecar {
+		scheme = "http://"
 		if address, err = store.StartSidecar(); err != nil {
 			return err
 		}
 	}
 
-	command := exec.CommandContext(ctx, words[0], append([]string{"http://" + address}, words[1:]...)...)
-	command.Env = append(os.Environ(), "ANNULUS_ENDPOINT="+listener.Addr().String())
+	command := exec.CommandContext(ctx, words[0], append([]string{scheme + address}, words[1:]...)...)
+	command.Env = slices.Concat(os.Environ(), store.Environment(listener.Addr().String(), "admin"), []string{"CREDENTIALS=" + credentials})
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
 	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) }
 	if !kills {

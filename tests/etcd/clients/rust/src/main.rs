@@ -1,16 +1,24 @@
-//! Puts, watches and locks with the crate etcd-client. The arguments are a URL and a prefix for keys.
+//! Puts, watches and locks with the crate etcd-client. The arguments are a URL, a prefix for keys, and with https the folder of the credentials.
 
 use std::error::Error;
+use std::fs::read_to_string;
 use std::time::Duration;
 
-use etcd_client::{Client, LockOptions};
+use etcd_client::{Certificate, Client, ConnectOptions, LockOptions, TlsOptions};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().collect();
-    let [_, url, prefix] = arguments.as_slice() else { return Err("the arguments are a URL and a prefix".into()) };
+    let [_, url, prefix, folder @ ..] = arguments.as_slice() else {
+        return Err("the arguments are a URL and a prefix".into());
+    };
     let (key, name) = (format!("{prefix}/key"), format!("{prefix}/lock"));
-    let mut client = Client::connect([url], None).await?;
+    let mut options = ConnectOptions::new();
+    if let [folder] = folder {
+        let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read_to_string(format!("{folder}/ca.crt"))?));
+        options = options.with_tls(tls).with_user("programs", read_to_string(format!("{folder}/token"))?.trim());
+    }
+    let mut client = Client::connect([url], Some(options)).await?;
 
     let mut watch = client.watch(&*key, None).await?;
     assert!(watch.message().await?.ok_or("the watch has ended")?.created());
