@@ -487,6 +487,8 @@ mod tests {
                     "etcd-eslint",
                     "etcd-fmt",
                     "etcd-java",
+                    "etcd-go-vet",
+                    "etcd-go-lint",
                     "etcd-storage-vet",
                     "etcd-storage-lint"
                 ]
