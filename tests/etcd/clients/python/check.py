@@ -9,9 +9,19 @@ import etcd3gw  # type: ignore[import-not-found]
 KEYS = 1000
 
 endpoint, prefix = urlsplit(sys.argv[1]), sys.argv[2]
-files = {"ca_cert": "ca.crt", "cert_cert": "user-programs.crt", "cert_key": "user-programs.key"}
-access = {option: f"{folder}/{file}" for folder in sys.argv[3:] for option, file in files.items()}
-client = etcd3gw.client(host=endpoint.hostname, port=endpoint.port, protocol=endpoint.scheme, **access)
+files = {
+    "ca_cert": "ca.crt",
+    "cert_cert": "user-programs.crt",
+    "cert_key": "user-programs.key",
+}
+access = {
+    option: f"{folder}/{file}"
+    for folder in sys.argv[3:]
+    for option, file in files.items()
+}
+client = etcd3gw.client(
+    host=endpoint.hostname, port=endpoint.port, protocol=endpoint.scheme, **access
+)
 for number in range(KEYS):
     client.put(f"{prefix}/keys/{number}", "old")
 events, cancel = client.watch_prefix(f"{prefix}/keys/")
