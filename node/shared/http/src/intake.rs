@@ -3,7 +3,7 @@
 //! | h2 ends a connection that has | remedy |
 //! | --- | --- |
 //! | about 2,000 unread `DATA` frames below 256 bytes | They arrive in rounds. Between rounds, they are [joined](crate::request_body). |
-//! | as many for bodies that the server has dropped | A dropped body is still read for a moment. |
+//! | as many for bodies that the server has dropped | A dropped body is still read while frames arrive. |
 //! | 100 empty `DATA` frames in its life | They are removed. |
 //! | many cancelled requests that hyper has not seen yet | Cancellations arrive in rounds, and hyper sees all requests in each round. |
 //! | 1,024 late frames for closed streams in its life | The limit is off. Instead, reading pauses while the client does not read the resets. |

@@ -3,6 +3,7 @@
 //! h2 needs hundreds of bytes for each unread frame, and ends a connection that has many small ones. A gRPC client sends a frame for each
 //! renewal of a lease, also while the handler waits for a leader.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
@@ -10,7 +11,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::Version;
-use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ use crate::frame;
 
 /// Limit on the joined bytes of one connection. Flow control no longer counts them. Beyond it, the largest body fails.
 pub const MAX_JOINED_BYTES: usize = 2 << 20;
-/// Time for which a dropped stream is still read. A gRPC client closes it when it gets the end of the response.
+/// A dropped stream is read until it is silent for this time. A gRPC client closes it when it gets the end of the response.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a body has ended early.
@@ -53,6 +53,10 @@ struct Shared {
     error: Option<BodyError>,
     /// The task that has last waited for a frame.
     waker: Waker,
+    /// Whether further frames are dropped.
+    is_discarded: bool,
+    /// Whether a frame was dropped since the last check.
+    is_active: bool,
 }
 
 /// The bodies of an HTTP/2 connection.
@@ -68,7 +72,14 @@ impl OpenBodies {
         if body.is_end_stream() {
             return body.into();
         }
-        let shared = Shared { rest: Some(body), joined: BytesMut::new(), error: None, waker: Waker::noop().clone() };
+        let shared = Shared {
+            rest: Some(body),
+            joined: BytesMut::new(),
+            error: None,
+            waker: Waker::noop().clone(),
+            is_discarded: false,
+            is_active: false,
+        };
         let (shared, mut bodies) = (Arc::new(Mutex::new(shared)), lock(&self.0));
         if bodies.len() == bodies.capacity() {
             bodies.retain(|body| body.strong_count() > 0);
@@ -89,8 +100,7 @@ impl OpenBodies {
             total += bytes;
             if total > MAX_JOINED_BYTES {
                 let mut body = lock(body);
-                body.discard();
-                (body.joined, body.error) = (BytesMut::new(), Some(BodyError::Backlog));
+                (body.joined, body.error, body.is_discarded) = (BytesMut::new(), Some(BodyError::Backlog), true);
                 body.waker.wake_by_ref();
             }
         }
@@ -104,22 +114,16 @@ impl Shared {
             && let Poll::Ready(next) = Pin::new(rest).poll_frame(&mut Context::from_waker(&self.waker))
         {
             match next {
+                Some(Ok(_)) if self.is_discarded => self.is_active = true,
                 // No handler reads trailers.
                 Some(Ok(frame)) => self.joined.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                end => (self.rest, self.error) = (None, end.and_then(Result::err).map(BodyError::from)),
+                end => {
+                    (self.rest, self.error) =
+                        (None, self.error.take().or(end.and_then(Result::err).map(BodyError::from)))
+                }
             }
         }
         self.joined.len()
-    }
-
-    /// Reads the rest of a stream in a task. h2 would count each small frame of a dropped body for the life of the connection.
-    fn discard(&mut self) {
-        let is_stream = |rest: &Incoming| !rest.is_end_stream() && rest.size_hint().exact().is_none();
-        if let Some(mut rest) = self.rest.take().filter(is_stream)
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(timeout(DISCARD_TIMEOUT, async move { while let Some(Ok(_)) = rest.frame().await {} }));
-        }
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
@@ -131,7 +135,9 @@ impl Shared {
             }
             return Poll::Ready(Some(Ok(Frame::data(part))));
         }
-        let Some(rest) = &mut self.rest else { return Poll::Ready(self.error.take().map(Err)) };
+        let Some(rest) = self.rest.as_mut().filter(|_| !self.is_discarded) else {
+            return Poll::Ready(self.error.take().map(Err));
+        };
         let next = Pin::new(rest).poll_frame(cx).map_err(BodyError::from);
         match next {
             Poll::Pending => self.waker.clone_from(cx.waker()),
@@ -142,9 +148,34 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+/// Keeps reading the rest of a stream. h2 would count each small frame of a dropped body for the life of the connection.
+impl Drop for RequestBody {
     fn drop(&mut self) {
-        self.discard();
+        let Inner::Shared(shared) = &self.0 else { return };
+        let mut body = lock(shared);
+        let is_stream =
+            body.rest.as_ref().is_some_and(|rest| !rest.is_end_stream() && rest.size_hint().exact().is_none());
+        if is_stream && let Ok(runtime) = Handle::try_current() {
+            (body.joined, body.is_discarded) = (BytesMut::new(), true);
+            drop(body);
+            runtime.spawn(discard(Arc::clone(shared)));
+        }
+    }
+}
+
+/// This task can run late. It keeps the body among the open ones, so that the connection also discards its frames.
+async fn discard(shared: Arc<Mutex<Shared>>) {
+    let mut poll_end = |cx: &mut Context<'_>| {
+        let mut body = lock(&shared);
+        body.waker.clone_from(cx.waker());
+        body.join_frames();
+        if body.rest.is_none() { Poll::Ready(()) } else { Poll::Pending }
+    };
+    loop {
+        let has_ended = timeout(DISCARD_TIMEOUT, poll_fn(&mut poll_end)).await.is_ok();
+        if has_ended || !std::mem::take(&mut lock(&shared).is_active) {
+            return;
+        }
     }
 }
 

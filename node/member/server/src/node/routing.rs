@@ -229,7 +229,9 @@ impl Router for NodeRouter {
         let NodeParts { shared, links, clock, .. } = &self.parts;
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
         if voters.contains(&shared.member) && self.replica_knows_leader(group) {
-            return shared.leader(group).map_or(Leadership::Leaderless, Leadership::Led);
+            // A replica with a hung disk still names a leader that has failed, and its hint can be in the cache.
+            let leader = shared.leader(group).filter(|leader| *leader == shared.member || links.is_up(*leader));
+            return leader.map_or(Leadership::Leaderless, Leadership::Led);
         }
         let reported = shared.reported_leaders().leadership(clock.now(), group, voters, |member| links.is_up(member));
         match shared.leader(group).filter(|leader| reported == Leadership::Unknown && links.is_up(*leader)) {
