@@ -108,7 +108,7 @@ def network() -> Iterator[list[Member]]:
 
 @contextmanager
 def running(member: Member, command: list[str], environment: Mapping[str, str]) -> Iterator[None]:
-    """Runs a member in a temporary folder."""
+    """Runs a member in a temporary folder in memory, so that only the test makes its disk slow."""
 
     def read_log() -> None:
         for line in process.stderr or ():
@@ -117,7 +117,7 @@ def running(member: Member, command: list[str], environment: Mapping[str, str]) 
 
     command, variables = ["ip", "netns", "exec", member.name, *command], {"PATH": os.environ["PATH"], **environment}
     with (
-        tempfile.TemporaryDirectory(prefix="annulus-") as folder,
+        tempfile.TemporaryDirectory(prefix="annulus-", dir="/dev/shm") as folder,
         subprocess.Popen(command, cwd=folder, env=variables, stderr=subprocess.PIPE) as process,
     ):
         member.pid, reader = process.pid, threading.Thread(target=read_log)

@@ -302,7 +302,7 @@ export ETCD_DATA_DIR='%s/data'
 [ -d "$ETCD_DATA_DIR" ] || '%s' snapshot restore '%s' --bump-revision=1000 --mark-compacted --data-dir="$ETCD_DATA_DIR" \
   --initial-cluster="$ETCD_INITIAL_CLUSTER" --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS"
 exec '%s'
-`, folder, tool(m, "etcdctl"), file, tool(m, "go.etcd.io/etcd/server/v3"))
+`, folder, tool(m, "etcdutl"), file, tool(m, "go.etcd.io/etcd/server/v3"))
 	check(m.T, os.WriteFile(filepath.Join(folder, "etcd"), []byte(script), 0o700))
 	m.etcd = must(servers.StartEtcd(filepath.Join(folder, "etcd")))
 	m.etcd.StopAfter(m)
