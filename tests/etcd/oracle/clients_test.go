@@ -2,6 +2,7 @@ package oracle
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 
 	"annulus.dev/tests/etcd/servers"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"google.golang.org/grpc"
@@ -139,6 +141,33 @@ func TestTenThousandLeasesAndWatchesSurviveAStallAndARollingRestart(t *testing.T
 }
 
 // etcdctl watches in this way. The client ends its watch after "no leader", and resumes it after other temporary errors.
+func TestAQuietWatchSurvivesARestartAfterItsRevisionIsCompacted(t *testing.T) {
+	store := servers.ForTest(t)
+	client := connect(t, clientv3.Config{Endpoints: store.Addresses()[:1]})
+	writer := connect(t, clientv3.Config{Endpoints: store.Addresses()[1:]})
+	first := must(writer.Put(t.Context(), "services/a", "1")).Header.Revision
+	check(t, store.Run(0, "keyspaces", "change", "default", "--history=10s"))
+	events := client.Watch(t.Context(), "services/", clientv3.WithPrefix(), clientv3.WithRev(first))
+	<-events
+	must(writer.Put(t.Context(), "other", ""))
+	last := must(writer.Delete(t.Context(), "other")).Header.Revision
+	must(writer.Put(t.Context(), "last", ""))
+	check(t, servers.Until(func() error {
+		if _, err := writer.Get(t.Context(), "other", clientv3.WithRev(last)); !errors.Is(err, rpctypes.ErrCompacted) {
+			return fmt.Errorf("the revision is not compacted: %v", err)
+		}
+		return nil
+	}))
+	check(t, store.Members[0].Kill(), store.Members[0].Start(), store.Members[0].AwaitReads())
+	must(writer.Put(t.Context(), "services/b", "2"))
+	if response := <-events; len(response.Events) != 1 || string(response.Events[0].Kv.Key) != "services/b" {
+		t.Fatalf("the watch has %v: %v", response.Events, response.Err())
+	}
+	if response := <-client.Watch(t.Context(), "other", clientv3.WithRev(last)); response.CompactRevision == 0 {
+		t.Fatalf("a watch that has missed an event has %v", response.Events)
+	}
+}
+
 func TestWatchesThatRequireALeaderSurviveTheRemovalOfTheirMember(t *testing.T) {
 	store, _ := fourMembers(t)
 	check(t, store.Grow(), store.Grow())

@@ -294,15 +294,15 @@ func TestImportReadsSmallPagesAndPassesALinkThatBreaks(t *testing.T) {
 	m.expectEqualSides()
 }
 
-// restore replaces the source with an etcd that is restored from a snapshot, with a higher revision. It returns its data folder.
-func (m *move) restore(file string) (data string) {
+// restore replaces the source with an etcd that is restored from a snapshot. It returns its data folder.
+func (m *move) restore(file, options string) (data string) {
 	folder := m.TempDir()
 	script := fmt.Sprintf(`#!/bin/sh -e
 export ETCD_DATA_DIR='%s/data'
-[ -d "$ETCD_DATA_DIR" ] || '%s' snapshot restore '%s' --bump-revision=1000 --mark-compacted --data-dir="$ETCD_DATA_DIR" \
+[ -d "$ETCD_DATA_DIR" ] || '%s' snapshot restore '%s' %s --data-dir="$ETCD_DATA_DIR" \
   --initial-cluster="$ETCD_INITIAL_CLUSTER" --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS"
 exec '%s'
-`, folder, tool(m, "etcdutl"), file, tool(m, "go.etcd.io/etcd/server/v3"))
+`, folder, tool(m, "etcdutl"), file, options, tool(m, "go.etcd.io/etcd/server/v3"))
 	check(m.T, os.WriteFile(filepath.Join(folder, "etcd"), []byte(script), 0o700))
 	m.etcd = must(servers.StartEtcd(filepath.Join(folder, "etcd")))
 	m.etcd.StopAfter(m)
@@ -312,8 +312,12 @@ exec '%s'
 
 // save writes a snapshot of the source.
 func (m move) save() string {
+	return m.saveFrom(m.etcd.Addresses()[0])
+}
+
+func (m move) saveFrom(address string) string {
 	file := filepath.Join(m.TempDir(), "snapshot.db")
-	must(exec.CommandContext(m.Context(), tool(m, "etcdctl"), "--endpoints", m.etcd.Addresses()[0], "snapshot", "save", file).Output())
+	must(exec.CommandContext(m.Context(), tool(m, "etcdctl"), "--endpoints", address, "snapshot", "save", file).Output())
 	return file
 }
 
@@ -340,7 +344,7 @@ func TestImportOfASnapshotEqualsARestoredEtcd(t *testing.T) {
 
 	// The second import continues the first one, which has other keys and leases.
 	m.expect(1, "exceeds the quota", "--from-snapshot", earlier, "--replace", "--quota=2MiB")
-	data := m.restore(file)
+	data := m.restore(file, "--bump-revision=1000 --mark-compacted")
 	m.expect(0, "continuing an import", "--from-snapshot", file, "--replace")
 	m.expectEqualSides()
 	m.expectSnapshot(m.save())

@@ -317,6 +317,13 @@ messages! {
         12 db_size_quota as "dbSizeQuota": i64 = int64,
         13 downgrade_info as "downgradeInfo": Option<Empty> = message,
     }
+    /// A part of a snapshot file.
+    SnapshotResponse {
+        1 header: Option<ResponseHeader> = message,
+        2 remaining_bytes: u64 = uint64,
+        3 blob: Bytes = bytes,
+        4 version: String = string,
+    }
     /// Reports whether clients need credentials.
     AuthStatusResponse {
         1 header: Option<ResponseHeader> = message,

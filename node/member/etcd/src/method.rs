@@ -67,6 +67,7 @@ methods! {
     Status "status" "/etcdserverpb.Maintenance/Status" ["maintenance/status"],
     Alarm "alarm" "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"],
     Defragment "defragment" "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"],
+    Snapshot "snapshot" "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"],
     AuthStatus "auth_status" "/etcdserverpb.Auth/AuthStatus" ["auth/status"],
     Authenticate "authenticate" "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"],
     Health "health" "/grpc.health.v1.Health/Check" [],
@@ -95,7 +96,7 @@ impl Method {
 
     /// Whether the call can have several responses.
     pub fn is_stream(self) -> bool {
-        matches!(self, Self::Watch | Self::KeepAlive | Self::Observe | Self::HealthWatch)
+        matches!(self, Self::Watch | Self::KeepAlive | Self::Observe | Self::HealthWatch | Self::Snapshot)
     }
 
     /// Whether the call can have several requests.
@@ -126,10 +127,9 @@ impl Method {
 
 /// Returns the error for a path of [`Method::Other`].
 pub fn unimplemented(path: &str, format: Format) -> Status {
-    const REMEDIES: [(&str, &str); 6] = [
+    const REMEDIES: [(&str, &str); 5] = [
         ("cluster/member", "change the members with `annulus members`"),
         ("auth/", "manage access with `annulus access` and `annulus security`"),
-        ("maintenance/snapshot", "create a backup with `annulus backup create`"),
         ("maintenance/hash", "compare the replicas with `annulus check`"),
         ("leader", "the store places its leaders itself, and `annulus status` shows them"),
         ("maintenance/downgrade", "change the release by restarting each `annulus node` in turn"),

@@ -22,11 +22,14 @@ use prost::Message;
 pub(crate) const KEY: &str = "key";
 pub(crate) const LEASE: &str = "lease";
 pub(crate) const META: &str = "meta";
+/// The buckets that etcd creates, in ascending order.
+pub(crate) const ALL: [&str; 10] =
+    ["alarm", "auth", "authRoles", "authUsers", "cluster", KEY, LEASE, "members", "members_removed", META];
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-const REVISION_BYTES: usize = 17;
+pub(crate) const REVISION_BYTES: usize = 17;
 /// etcd grants no longer lease.
 const MAX_TTL_S: u64 = 9_000_000_000;
 
@@ -64,6 +67,10 @@ pub(crate) enum Change {
     },
     /// It only raises the revision.
     Bump,
+}
+
+pub(crate) fn encode_revision(main: u64, sub: u64) -> Vec<u8> {
+    [&main.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
 }
 
 /// Returns the main part of a revision.

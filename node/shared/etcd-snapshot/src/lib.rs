@@ -6,12 +6,13 @@
 //! ```text
 //!  reader: the current keys ─▶ buckets: etcd's records
 //!                           └▶ database: the trees of a file ─▶ page: the bytes of bbolt's pages
+//!  writer: a new file, from the same records and pages
 //! ```
 //!
 //! # Invariants
 //!
 //! - No file causes a panic. The time to read it grows only with its size.
-//! - At most one value is in memory, and no length in the file is used before it is checked.
+//! - The reader has at most one value in memory, and uses no length in the file before it is checked.
 
 mod buckets;
 mod database;
@@ -20,7 +21,9 @@ mod page;
 mod reader;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 pub use buckets::KeyValue;
 pub use error::Error;
 pub use reader::Snapshot;
+pub use writer::{Bounds, ExceedsBounds, Writer};

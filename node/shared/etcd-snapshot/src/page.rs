@@ -14,7 +14,7 @@
 //!
 //! An offset counts from the start of its element. Keys and values follow the elements in their order, without gaps.
 
-use bytes::Buf;
+use bytes::{Buf, BufMut, BytesMut};
 
 use crate::error::Error;
 
@@ -30,6 +30,8 @@ const MAX_PAGE_BYTES: u64 = 16 << 20;
 
 pub(crate) const BRANCH: u16 = 1;
 pub(crate) const LEAF: u16 = 2;
+const META: u16 = 4;
+const NO_FREE_LIST: u64 = u64::MAX;
 const BUCKET_FLAG: u32 = 1;
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
@@ -71,6 +73,13 @@ impl Header {
         let mut rest = &bytes[..];
         Self { id: rest.get_u64_le(), kind: rest.get_u16_le(), count: rest.get_u16_le(), overflow: rest.get_u32_le() }
     }
+
+    pub(crate) fn encode(self, out: &mut BytesMut) {
+        out.put_u64_le(self.id);
+        out.put_u16_le(self.kind);
+        out.put_u16_le(self.count);
+        out.put_u32_le(self.overflow);
+    }
 }
 
 impl Meta {
@@ -94,6 +103,17 @@ impl Meta {
             Ok(Self { page_bytes, root, pages, transaction })
         }
     }
+
+    /// Appends the meta page with this id, without its padding.
+    pub(crate) fn encode(self, id: u64, out: &mut BytesMut) {
+        Header { id, kind: META, count: 0, overflow: 0 }.encode(out);
+        let (start, page_bytes) = (out.len(), u32::try_from(self.page_bytes).expect("pages have a limit"));
+        [MAGIC, VERSION, page_bytes, 0].into_iter().for_each(|number| out.put_u32_le(number));
+        [self.root, 0, NO_FREE_LIST, self.pages, self.transaction]
+            .into_iter()
+            .for_each(|number| out.put_u64_le(number));
+        out.put_u64_le(fnv1a(&out[start..]));
+    }
 }
 
 impl Element {
@@ -108,6 +128,19 @@ impl Element {
         Self { offset, key_bytes, content: Content::Value { bytes, is_bucket: flags & BUCKET_FLAG != 0 } }
     }
 
+    pub(crate) fn encode(self, out: &mut BytesMut) {
+        match self.content {
+            Content::Child { page } => {
+                [self.offset, self.key_bytes].into_iter().for_each(|number| out.put_u32_le(number));
+                out.put_u64_le(page);
+            }
+            Content::Value { bytes, is_bucket } => {
+                let flags = if is_bucket { BUCKET_FLAG } else { 0 };
+                [flags, self.offset, self.key_bytes, bytes].into_iter().for_each(|number| out.put_u32_le(number));
+            }
+        }
+    }
+
     /// Returns the size of its key and its value.
     pub(crate) fn data_bytes(self) -> u64 {
         let value_bytes = if let Content::Value { bytes, .. } = self.content { bytes } else { 0 };
@@ -118,6 +151,11 @@ impl Element {
 /// Returns the first page of a bucket, or `None` if its leaf follows these bytes.
 pub(crate) fn decode_bucket(bytes: &[u8; BUCKET_BYTES]) -> Option<u64> {
     Some((&bytes[..]).get_u64_le()).filter(|root| *root != 0)
+}
+
+/// Returns the value for the bucket with this first page.
+pub(crate) fn encode_bucket(root: u64) -> Vec<u8> {
+    [root, 0].map(u64::to_le_bytes).concat()
 }
 
 /// The hash of Fowler, Noll and Vo, in its variant 1a with 64 bits.

@@ -1,4 +1,4 @@
-//! Forwards a call with one response, and retries it while that is safe.
+//! Forwards a call with one response or a snapshot, and retries it while that is safe.
 
 use std::io;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(super) async fn forward(
                     async { Some(upstream.replaced(link).await).filter(|_| is_repeatable(method, format, &request)) };
                 tokio::select! {
                     biased;
-                    result = attempt(upstream, link, path, format, request.clone()) => match result {
+                    result = attempt(upstream, link, method, path, format, request.clone()) => match result {
                         Ok(response) => return Ok(response),
                         Err(failure) => failure,
                     },
@@ -67,6 +67,7 @@ pub(super) async fn forward(
 async fn attempt(
     upstream: &Upstream,
     link: &Link,
+    method: Method,
     path: &str,
     format: Format,
     request: Bytes,
@@ -74,7 +75,7 @@ async fn attempt(
     let response = link.send(&upstream.call(path, format), request).await?;
     let mut responses = upstream.responses(link, response, format).await?;
     let first = responses.next().await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
-    if !first.ends_message {
+    if !first.ends_message || method.is_stream() {
         return Ok(in_parts(format, first, responses));
     }
     match responses.next().await? {
@@ -125,7 +126,7 @@ fn is_repeatable(method: Method, format: Format, request: &Bytes) -> bool {
         || if format == Format::Grpc { request.slice(PREFIX_BYTES.min(request.len())..) } else { request.clone() };
     match method {
         Method::Range | Method::TimeToLive | Method::Leases | Method::Leader | Method::Lock | Method::Campaign => true,
-        Method::Status | Method::Alarm | Method::Defragment => true,
+        Method::Status | Method::Alarm | Method::Defragment | Method::Snapshot => true,
         Method::Txn => TxnRequest::read(format, message()).is_ok_and(|txn| only_reads(&txn)),
         Method::Grant => LeaseGrantRequest::read(format, message()).is_ok_and(|grant| grant.id == 0),
         _ => false,

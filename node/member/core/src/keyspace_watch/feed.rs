@@ -319,8 +319,11 @@ impl Feed {
     }
 
     pub(super) fn status_call(&self) -> Call {
-        let request = Request::Read(self.name.clone(), Read::Status, Consistency::Linearizable);
-        Call { group: self.group, to: None, request }
+        self.leader_call(Read::Status)
+    }
+
+    pub(super) fn leader_call(&self, read: Read) -> Call {
+        Call { group: self.group, to: None, request: Request::Read(self.name.clone(), read, Consistency::Linearizable) }
     }
 
     fn query(&self, filter: &Filter, from: Position) -> ChangesQuery {

@@ -11,6 +11,7 @@
 //! # Invariants
 //!
 //! - A watch receives each event from its start once, in order, or it is cancelled as compacted.
+//! - A watch can start before the compacted revision, if the keyspace knows that its range has no event there.
 //! - A revision is in one response, or in consecutive parts.
 //! - The revision of events and of progress never falls for a watch, and all events up to it have been sent.
 //! - Each request is handled after a linearizable read that started after the request.

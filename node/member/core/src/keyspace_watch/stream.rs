@@ -8,7 +8,10 @@ use crate::keyspace_watch::messages::{
 };
 use crate::keyspace_watch::subscribers::Filter;
 use crate::map::Map;
-use crate::partition::keyspace::{self, Changes, End, Event, Failure, Header, Output, Position};
+use crate::map::level::QUIET_WATCH_LEVEL;
+use crate::partition::keyspace::{
+    self, Changes, End, Event, Failure, Header, KeyRange, Output, Page, Position, Read, View,
+};
 use crate::request::Reply;
 
 /// Maximum number of unhandled requests, and of progress requests that wait for events.
@@ -39,6 +42,7 @@ pub struct Stream {
     /// The watch that had the last turn.
     turn: WatchId,
     large: Option<LargeRevision>,
+    late_start: Option<Box<LateStart>>,
     call: CallState,
     /// Failed reads of the history since the last successful one.
     failures: usize,
@@ -74,9 +78,20 @@ struct LargeRevision {
     sent_events: Option<usize>,
 }
 
+/// A watch that starts before the compacted revision. The stream sends nothing until it knows that the watch has missed no event.
+#[derive(Debug)]
+struct LateStart {
+    watch: WatchId,
+    since: u64,
+    view: View,
+    /// The keys that are not checked yet.
+    range: KeyRange,
+}
+
 #[derive(Debug)]
 enum CallState {
     None,
+    LateStart,
     Status { requests: usize },
     History(Span),
     Read(Span, Vec<Event>, Position),
@@ -101,6 +116,7 @@ impl Stream {
             reported: 0,
             turn: WatchId::MAX,
             large: None,
+            late_start: None,
             call: CallState::None,
             failures: 0,
         }
@@ -156,14 +172,18 @@ impl Stream {
             CallState::Read(span, events, next) => return self.deliver(feed, span, events, next, reserve),
             CallState::Compacted(watch, compacted) => return self.compact(feed, watch, compacted),
             CallState::Failed => return Next::Pause,
-            CallState::None | CallState::Status { .. } | CallState::History(_) => {}
+            CallState::None | CallState::LateStart | CallState::Status { .. } | CallState::History(_) => {}
+        }
+        if let Some(LateStart { since, view, range, .. }) = self.late_start.as_deref() {
+            self.call = CallState::LateStart;
+            return Next::Call(feed.leader_call(Read::Unchanged { view: *view, range: range.clone(), since: *since }));
         }
         if let Some(large) = self.large {
             return self.read(feed, map, large.rest, reserve);
         }
         if self.status.1 > 0 {
             self.status.1 -= 1;
-            return send(self.requests.pop_front().and_then(|request| self.handle(feed, request)));
+            return send(self.requests.pop_front().and_then(|request| self.handle(feed, map, request)));
         }
         let barrier = self.barrier(feed);
         if let Some(revision) = barrier.filter(|revision| self.has_sent_all(feed, *revision)) {
@@ -208,6 +228,7 @@ impl Stream {
                 Err(Failure::Compacted) => CallState::Compacted(span.watch, header.compacted),
                 _ => CallState::Failed,
             },
+            (CallState::LateStart, Reply::Keyspace(response)) => self.check_late_start(response),
             _ => CallState::Failed,
         };
         self.failures = match self.call {
@@ -215,6 +236,21 @@ impl Stream {
             CallState::None => self.failures,
             _ => 0,
         };
+    }
+
+    fn check_late_start(&mut self, keyspace::Response { header, result }: keyspace::Response) -> CallState {
+        let mut late = self.late_start.take().expect("the call was for this watch");
+        let state = match result {
+            Ok(Output::Page(Page { next: None, .. })) => return CallState::None,
+            Err(Failure::Compacted) => return CallState::Compacted(late.watch, header.compacted),
+            Ok(Output::Page(Page { next: Some(next), .. })) => {
+                late.range.start = next;
+                CallState::None
+            }
+            _ => CallState::Failed,
+        };
+        self.late_start = Some(late);
+        state
     }
 
     fn idle(&mut self, feed: &mut Feed) -> Next {
@@ -225,12 +261,12 @@ impl Stream {
         Next::Idle
     }
 
-    fn handle(&mut self, feed: &mut Feed, request: Request) -> Option<Response> {
+    fn handle(&mut self, feed: &mut Feed, map: &Map, request: Request) -> Option<Response> {
         let revision = self.status.0.revision;
         match request {
             Request::Create(create) => {
                 self.places -= create.places();
-                Some(match self.create(feed, create) {
+                Some(match self.create(feed, map, create) {
                     Ok(watch) => Response::Created { watch, revision },
                     Err(reason) => Response::Rejected { reason, revision },
                 })
@@ -249,7 +285,7 @@ impl Stream {
         }
     }
 
-    fn create(&mut self, feed: &mut Feed, create: Create) -> Result<WatchId, Rejection> {
+    fn create(&mut self, feed: &mut Feed, map: &Map, create: Create) -> Result<WatchId, Rejection> {
         let Header { revision, compacted, .. } = self.status.0;
         let start_revision = u64::try_from(create.start_revision).map_err(|_| Rejection::NegativeRevision)?;
         if matches!(&create.range.end, End::Before(end) if *end <= create.range.start) {
@@ -260,10 +296,15 @@ impl Stream {
             id if self.uses(id) => return Err(Rejection::DuplicateId),
             id => id,
         };
-        let from = if start_revision == 0 { revision + 1 } else { start_revision };
-        if from < compacted {
+        let mut from = if start_revision == 0 { revision + 1 } else { start_revision };
+        if from < compacted && map.level < QUIET_WATCH_LEVEL {
             self.call = CallState::Compacted(id, compacted);
             return Ok(id);
+        }
+        if from < compacted {
+            let view = View { id: self.status.0.id, before: Position::after(compacted) };
+            self.late_start = Some(Box::new(LateStart { watch: id, since: from, view, range: create.range.clone() }));
+            from = compacted + 1;
         }
         let watch = Watch {
             start_revision,

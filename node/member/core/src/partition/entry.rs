@@ -31,6 +31,8 @@ pub enum Rules {
     Third,
     /// Rules from format level 13 on: the quota of a keyspace does not count the values that a transaction replaces.
     Fourth,
+    /// Rules from format level 16 on: a keyspace that compacts itself records the deleted keys.
+    Fifth,
 }
 
 impl Rules {
@@ -40,7 +42,8 @@ impl Rules {
             0..3 => Self::First,
             3..11 => Self::Second,
             11..13 => Self::Third,
-            13.. => Self::Fourth,
+            13..16 => Self::Fourth,
+            16.. => Self::Fifth,
         }
     }
 }
@@ -141,7 +144,7 @@ impl Command {
 /// Usual size of an encoded finish step.
 const STEP_BYTES: usize = 56;
 
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 const WITH_STEPS: u8 = 11;
 
 encodings! {
@@ -185,6 +188,7 @@ impl Entry {
             Rules::Second => 2,
             Rules::Third => 3,
             Rules::Fourth => 4,
+            Rules::Fifth => 5,
         });
         writer.u64(self.clock_ms);
         Command::write(&mut writer, &self.command);
@@ -198,7 +202,8 @@ impl Entry {
             1 => Rules::First,
             2 => Rules::Second,
             3 => Rules::Third,
-            _ => Rules::Fourth,
+            4 => Rules::Fourth,
+            _ => Rules::Fifth,
         };
         let clock_ms = reader.u64()?;
         let command = Command::read(&mut reader)?;

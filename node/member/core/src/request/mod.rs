@@ -181,13 +181,10 @@ impl Operation {
 
     /// Returns whether an overloaded lane rejects the operation early. The rejection of any other would waste earlier work.
     pub fn is_new_work(&self) -> bool {
-        use keyspace::{Read, Request};
+        use keyspace::Request;
         match self {
-            Self::Keyspace(
-                Request::Read(_, Read::Page(..) | Read::Values(..) | Read::Await(_), _) | Request::Changes(..),
-            )
-            | Self::Watch(_)
-            | Self::Moment(_) => false,
+            Self::Keyspace(Request::Read(_, read, _)) if read.view().is_some() => false,
+            Self::Keyspace(Request::Changes(..)) | Self::Watch(_) | Self::Moment(_) => false,
             _ => !self.is_urgent(),
         }
     }

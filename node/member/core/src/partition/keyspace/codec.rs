@@ -57,6 +57,10 @@ encodings! {
         6 => Lease { lease: LeaseId, keys_from: Option<Bytes> },
         7 => Leases { from: LeaseId },
         8 => Loaded { id: u64, from: Bytes },
+        9 => Unchanged { view: View, range: KeyRange, since: u64 },
+        10 => Size,
+        11 => KeysByRevision(view: View, from: Position),
+        12 => LeaseRows { id: u64, from: Bytes },
     }
     struct ChangesQuery { id: u64, from: Position, range: KeyRange, with_previous: bool, max_bytes: u32, waits: bool }
 

@@ -17,10 +17,12 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted, tunable};
+use crate::partition::entry::Rules;
+use crate::partition::keyspace::deletions::Deletions;
 use crate::partition::keyspace::editor::{Editor, work_of_write};
 use crate::partition::keyspace::model::{Head, Position};
 use crate::partition::keyspace::record::{
-    Change, change_key, content_key, has_shortcut, head_key, shortcut_key, size_of_change,
+    Change, DELETIONS, change_key, content_key, has_shortcut, head_key, shortcut_key, size_of_change,
 };
 use crate::partition::keyspace::response::Failure;
 use crate::partition::keyspace::summary::{Keyspace, Sample, Stage};
@@ -129,8 +131,20 @@ impl Editor<'_> {
         let is_old = |sample: &&Sample| sample.clock_ms.saturating_add(keyspace.settings.history_ms) <= clock_ms;
         let by_age = keyspace.samples.iter().rfind(is_old).map_or(keyspace.compacted, |sample| sample.revision);
         let by_size = if keyspace.must_shrink() { (keyspace.compacted + keyspace.revision).div_ceil(2) } else { 0 };
-        keyspace.raise_compacted(by_age.max(by_size), clock_ms);
-        if keyspace.is_sweeping() { self.sweep() } else { Ok(()) }
+        let (old, new) = (keyspace.compacted, by_age.max(by_size));
+        keyspace.raise_compacted(new, clock_ms);
+        if new > old {
+            let started = (self.context.rules() >= Rules::Fifth).then(|| Deletions::starting_at(old));
+            if let Some(deletions) = Deletions::read(self.records(), old)?.or(started) {
+                self.write_deletions(deletions);
+            }
+        }
+        if self.keyspace.is_sweeping() { self.sweep() } else { Ok(()) }
+    }
+
+    fn write_deletions(&mut self, mut deletions: Deletions) {
+        deletions.compacted = self.keyspace.compacted;
+        self.context.put(content_key(self.keyspace.id, DELETIONS, &[]), deletions.encode());
     }
 
     fn sweep(&mut self) -> Result<(), Error> {
@@ -149,8 +163,11 @@ impl Editor<'_> {
             Ok(true)
         })?;
         self.keyspace.swept = next;
-        let mut changes = changes.iter();
-        let removed = changes.try_for_each(|(key, head, previous)| self.remove_replaced(key, head, previous));
+        let (mut changes, mut deleted) = (changes.iter(), Vec::new());
+        let removed: Result<(), Error> = changes.try_for_each(|(key, head, previous)| {
+            deleted.extend(self.remove_replaced(key, head, previous)?.then(|| (key.clone(), head.position.revision)));
+            Ok(())
+        });
         // Changes are left only after an error.
         for (key, head, previous) in changes {
             self.context.table().read_ahead(&change_key(id, previous.position));
@@ -158,11 +175,18 @@ impl Editor<'_> {
                 self.context.table().read_ahead(&head_key(id, key));
             }
         }
-        removed
+        removed?;
+        if !deleted.is_empty()
+            && let Some(mut deletions) = Deletions::read(self.records(), self.keyspace.compacted)?
+        {
+            deletions.add(deleted.into_iter());
+            self.write_deletions(deletions);
+        }
+        Ok(())
     }
 
-    /// Removes the records that a change up to the floor has made useless.
-    fn remove_replaced(&mut self, key: &[u8], head: &Head, previous: &Head) -> Result<(), Error> {
+    /// Removes the records that a change up to the floor has made useless. Returns whether the key has lost its head.
+    fn remove_replaced(&mut self, key: &[u8], head: &Head, previous: &Head) -> Result<bool, Error> {
         let Keyspace { id, floor, .. } = *self.keyspace;
         if has_shortcut(head) {
             self.context.delete(shortcut_key(id, key, head.position));
@@ -174,9 +198,10 @@ impl Editor<'_> {
             self.remove_change(key, head)?;
             if self.records().current(key)?.head == *head {
                 self.context.delete(head_key(id, key));
+                return Ok(true);
             }
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Removes a change of the history, unless that has been done.

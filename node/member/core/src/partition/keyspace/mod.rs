@@ -8,7 +8,7 @@
 //!
 //! `plan` evaluates a transaction, and `write` applies it. `read` finds the keys of a view. `compaction` and `lease` do their
 //! work in the `Expire` entries of the partition. `saving`, `export`, `load` and `loaded` serve backups, restores
-//! and imports.
+//! and imports. `dump` serves etcd's snapshots, and `deletions` lets quiet watches resume.
 //!
 //! # Invariants
 //!
@@ -31,7 +31,9 @@ pub(super) mod apply;
 pub(super) mod check;
 pub mod codec;
 mod compaction;
+mod deletions;
 pub(super) mod directory;
+mod dump;
 mod editor;
 pub(super) mod export;
 mod lease;

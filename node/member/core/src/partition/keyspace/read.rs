@@ -154,7 +154,13 @@ impl Records<'_> {
     }
 
     /// Returns the head that a key had before a position. `head` is a later one.
-    fn head_before(&self, key: &[u8], mut head: Head, before: Position, budget: &mut Budget) -> Result<Head, Error> {
+    pub(super) fn head_before(
+        &self,
+        key: &[u8],
+        mut head: Head,
+        before: Position,
+        budget: &mut Budget,
+    ) -> Result<Head, Error> {
         if head.position >= before {
             budget.spend(LOOKUP_WORK);
             let to = shortcut_key(self.id, key, Position::after(head.position.revision));

@@ -9,6 +9,7 @@
 //! 0x12 id 0x05 lease key                attached     (empty)
 //! 0x12 id 0x06                          operations of the unfinished revision
 //! 0x12 id 0x07 position                 change       head previous:head key:bytes value[..]
+//! 0x12 id 0x08                          deletions    see `deletions`
 //!
 //! position  revision:u64 operation:u32 number:u32
 //! head      position create_revision:u64 version:u64 lease:i64 value_bytes:u32
@@ -37,6 +38,7 @@ pub(super) const DEADLINE: u8 = 4;
 pub(super) const ATTACHED: u8 = 5;
 pub(super) const OPERATIONS: u8 = 6;
 pub(super) const CHANGE: u8 = 7;
+pub(super) const DELETIONS: u8 = 8;
 
 /// Length of `0x12 id kind`.
 pub(super) const PREFIX_BYTES: usize = 10;

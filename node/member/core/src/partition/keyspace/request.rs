@@ -98,6 +98,15 @@ pub enum Read {
     /// Returns `Output::Rows` with a page of the load that has this id. The first page starts at no bytes. Only from
     /// [`IMPORT_LEVEL`].
     Loaded { id: u64, from: Bytes },
+    /// Returns `Output::Page` without items if the first keys of the range have no change from the revision `since` up to the view.
+    /// Fails with `Failure::Compacted` if they may have one. This read and the next three need format level 16.
+    Unchanged { view: View, range: KeyRange, since: u64 },
+    /// Returns `Output::Status` as soon as no revision is unfinished, so that the sizes are those of the revision.
+    Size,
+    /// Returns `Output::Changes` with the last puts of the view's keys, from this position on.
+    KeysByRevision(View, Position),
+    /// Returns `Output::Rows` with a page of the leases of the keyspace that has this id. The first page starts at no bytes.
+    LeaseRows { id: u64, from: Bytes },
 }
 
 /// A transaction. A single range, put or delete is a transaction without comparisons.
@@ -199,6 +208,20 @@ impl Request {
             Self::Read(_, _, consistency) => Some(*consistency),
             Self::Changes(..) => Some(Consistency::Stale),
             Self::List => Some(Consistency::Linearizable),
+        }
+    }
+}
+
+impl Read {
+    /// Returns the view that it reads or awaits.
+    pub fn view(&self) -> Option<&View> {
+        match self {
+            Self::Page(view, _)
+            | Self::Values(view, _)
+            | Self::Await(view)
+            | Self::Unchanged { view, .. }
+            | Self::KeysByRevision(view, _) => Some(view),
+            _ => None,
         }
     }
 }

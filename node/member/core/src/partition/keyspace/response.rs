@@ -5,6 +5,7 @@ use annulus_types::keyspace_record::Row;
 use bytes::Bytes;
 
 use crate::partition::keyspace::model::{Event, Item, LeaseId, Position, View};
+use crate::partition::keyspace::record::OVERHEAD_BYTES;
 use crate::partition::keyspace::request::Scan;
 
 /// A response ends with the item that reaches this size.
@@ -158,6 +159,13 @@ pub struct Changes {
     pub next: Position,
     /// Whether the replica has a leader, and keeps up with it.
     pub is_current: bool,
+}
+
+impl Status {
+    /// Returns the size of the keys and values.
+    pub fn content_bytes(&self) -> u64 {
+        self.bytes.saturating_sub((self.keys + self.leases) * OVERHEAD_BYTES)
+    }
 }
 
 impl Outcome {

@@ -3,14 +3,16 @@
 use annulus_types::keyspace::Name;
 use bytes::Bytes;
 
+use crate::partition::keyspace::deletions::check_unchanged;
 use crate::partition::keyspace::directory::Directory;
+use crate::partition::keyspace::dump::{keys_by_revision, lease_rows};
 use crate::partition::keyspace::loaded::loaded_rows;
 use crate::partition::keyspace::model::{Position, View};
 use crate::partition::keyspace::plan::{Plan, Stop, view_of};
 use crate::partition::keyspace::read::{Budget, LOOKUP_WORK, Records, Room};
 use crate::partition::keyspace::request::{ChangesQuery, Read, Scan, Txn};
 use crate::partition::keyspace::response::{
-    ActionResult, Applied, Changes, Failure, Header, Outcome, Output, PAGE_BYTES, Response, WRITE_RESPONSE_BYTES,
+    ActionResult, Applied, Changes, Failure, Header, Outcome, Output, PAGE_BYTES, Page, Response, WRITE_RESPONSE_BYTES,
 };
 use crate::partition::keyspace::summary::Keyspace;
 use crate::partition::table::{Error, Table};
@@ -28,11 +30,12 @@ pub(crate) fn read(
         return loaded_rows(table, directory, name, *id, from);
     }
     respond(table, directory, name, |records, keyspace| {
-        if let Read::Page(view, _) | Read::Values(view, _) | Read::Await(view) = read {
+        if let Some(view) = read.view() {
             check_view(keyspace, view, !matches!(read, Read::Await(_)))?;
         }
         Ok(match read {
-            Read::Status => Output::Status(keyspace.status().into()),
+            Read::Size if keyspace.unfinished.is_some() => return Err(Failure::Blocked.into()),
+            Read::Status | Read::Size => Output::Status(keyspace.status().into()),
             Read::Txn(txn) => Output::Txn(read_txn(records, keyspace, txn)?),
             Read::Page(view, scan) => {
                 Output::Page(records.page(scan, view.before, &mut Budget::of_read(), &mut Room::of_page())?)
@@ -54,6 +57,13 @@ pub(crate) fn read(
                 Output::Lease { ttl_ms: lease.ttl_ms, remaining_ms: remaining_ms.min(lease.ttl_ms), keys, next }
             }
             Read::Leases { from } => records.leases(*from).map(|(leases, next)| Output::Leases { leases, next })?,
+            Read::Unchanged { view, range, since } => {
+                let next = check_unchanged(records, keyspace.compacted, range, *since, view.before)?;
+                Output::Page(Page { next, ..Page::default() })
+            }
+            Read::KeysByRevision(view, from) => Output::Changes(keys_by_revision(records, *from, view.before)?),
+            Read::LeaseRows { id, .. } if *id != keyspace.id => return Err(Failure::Replaced.into()),
+            Read::LeaseRows { from, .. } => lease_rows(records, from)?,
             Read::Loaded { .. } => unreachable!("a load is not an active keyspace"),
         })
     })

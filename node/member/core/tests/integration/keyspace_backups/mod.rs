@@ -1,5 +1,6 @@
 //! Keyspaces in the moments and restores of one partition.
 
+mod compacted;
 mod loads;
 mod moments;
 mod store;

@@ -28,6 +28,7 @@ pub struct Store {
     pub partition: Partition,
     pub index: u64,
     pub clock_ms: u64,
+    pub rules: Rules,
 }
 
 pub fn name(text: &str) -> Name {
@@ -47,7 +48,13 @@ pub fn tally(rows: &[Row]) -> Tally {
 impl Store {
     pub fn with(keyspaces: &[&str]) -> Self {
         let state = MemoryState::default();
-        let mut store = Self { partition: Partition::load(&state, TABLE).unwrap(), state, index: 1, clock_ms: 0 };
+        let mut store = Self {
+            partition: Partition::load(&state, TABLE).unwrap(),
+            state,
+            index: 1,
+            clock_ms: 0,
+            rules: Rules::Third,
+        };
         for keyspace in keyspaces {
             store.run(keyspace, keyspace::Command::Create(Settings::default())).unwrap();
         }
@@ -56,7 +63,7 @@ impl Store {
 
     pub fn apply(&mut self, command: Command) -> Applied {
         self.index += 1;
-        let entry = Entry { clock_ms: self.clock_ms, rules: Rules::Third, command }.encode();
+        let entry = Entry { clock_ms: self.clock_ms, rules: self.rules, command }.encode();
         self.partition.apply(&mut self.state, self.index, entry).unwrap()
     }
 

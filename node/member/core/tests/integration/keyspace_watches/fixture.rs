@@ -5,6 +5,7 @@ use std::time::Duration;
 use annulus_core::id::GroupId;
 use annulus_core::keyspace_watch::{Call, Feed, Limits, Next, Response, Stream};
 use annulus_core::map::Map;
+use annulus_core::map::level::SUPPORTED;
 use annulus_core::partition::keyspace::{Action, Command, End, Header, KeyRange, Name, Request, Settings, Txn};
 use annulus_core::partition::{self, Entry, Partition, Rules};
 use annulus_core::request::Reply;
@@ -53,7 +54,7 @@ impl Replica {
 
 impl Fixture {
     pub fn new(limits: Limits) -> Self {
-        let map = maps::with_members(3);
+        let map = Map { level: SUPPORTED, ..maps::with_members(3) };
         let command = partition::Command::Keyspace(Name::DEFAULT, Command::Create(Settings::default()));
         let log = vec![Entry { clock_ms: 0, rules: Rules::Third, command }.encode()];
         let (own, leader, now) = (Replica::new(&log), Replica::new(&log), Instant(0));
@@ -67,7 +68,7 @@ impl Fixture {
     }
 
     fn append(&mut self, command: partition::Command) {
-        self.log.push(Entry { clock_ms: self.now.0 / 1000, rules: Rules::Third, command }.encode());
+        self.log.push(Entry { clock_ms: self.now.0 / 1000, rules: Rules::at_level(self.map.level), command }.encode());
         self.leader.catch_up(&self.log);
     }
 
@@ -96,6 +97,14 @@ impl Fixture {
         self.write(Command::Compact(self.header().revision));
         self.now = self.now + Duration::from_secs(60);
         self.append(partition::Command::Expire);
+    }
+
+    /// Lets the time pass after which the keyspace has removed its history by itself.
+    pub fn outlive_history(&mut self) {
+        for _ in 0..3 {
+            self.now = self.now + Duration::from_secs(3600);
+            self.append(partition::Command::Expire);
+        }
     }
 
     pub fn serve(&mut self, call: &Call) -> Reply {

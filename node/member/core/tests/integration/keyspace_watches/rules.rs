@@ -108,6 +108,28 @@ fn a_compaction_applies_to_new_watches_at_once() {
 }
 
 #[test]
+fn a_watch_that_has_missed_nothing_starts_before_the_compacted_revision() {
+    for (level, resumes) in [(15, false), (16, true)] {
+        let mut fixture = Fixture::new(ROOMY);
+        fixture.map.level = level;
+        fixture.put(&["quiet", "deleted", "changed"]);
+        fixture.put(&["changed"]);
+        fixture.delete(KeyRange::single("deleted".into()));
+        fixture.put(&["other"]);
+        fixture.outlive_history();
+        fixture.put(&["quiet"]);
+        (0..2).for_each(|_| drop(fixture.poll()));
+        for name in ["quiet", "deleted", "changed"] {
+            let mut stream = fixture.watch(Create { start_revision: 3, with_previous: true, ..key(name) });
+            match name == "quiet" && resumes {
+                true => assert_eq!(fixture.events(&mut stream), [(6, true)]),
+                false => assert_eq!(fixture.responses(&mut stream), [Response::Compacted { watch: 0, compacted: 5 }]),
+            }
+        }
+    }
+}
+
+#[test]
 fn removed_history_cancels_only_the_watches_that_can_have_lost_events() {
     for feed_keeps_up in [true, false] {
         let mut fixture = Fixture::new(Limits { recent_bytes: 0, ..ROOMY });

@@ -148,6 +148,10 @@ fn read() -> BoxedStrategy<Read> {
         (lease(), option::of(key())).prop_map(|(lease, keys_from)| Read::Lease { lease, keys_from }),
         lease().prop_map(|from| Read::Leases { from }),
         (number(), key()).prop_map(|(id, from)| Read::Loaded { id, from }),
+        (view(), scan(), number()).prop_map(|(view, scan, since)| Read::Unchanged { view, range: scan.range, since }),
+        Just(Read::Size),
+        (view(), position()).prop_map(|(view, from)| Read::KeysByRevision(view, from)),
+        (number(), key()).prop_map(|(id, from)| Read::LeaseRows { id, from }),
     ]
     .boxed()
 }

@@ -160,7 +160,13 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         Some(steps) if command.can_take_steps() => Command::WithSteps(Box::new(command), steps),
         _ => command,
     });
-    let rules = prop_oneof![Just(Rules::First), Just(Rules::Second), Just(Rules::Third), Just(Rules::Fourth)];
+    let rules = prop_oneof![
+        Just(Rules::First),
+        Just(Rules::Second),
+        Just(Rules::Third),
+        Just(Rules::Fourth),
+        Just(Rules::Fifth)
+    ];
     (any::<u64>(), rules, command).prop_map(|(clock_ms, rules, command)| Entry { clock_ms, rules, command })
 }
 

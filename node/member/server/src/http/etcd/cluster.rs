@@ -21,7 +21,7 @@ use crate::router::{Leadership, Router};
 
 /// The release of etcd whose behaviour clients can expect. Client 3.7 can reject earlier ones.
 const VERSION: &str = "3.6.18";
-const MINOR_VERSION: &str = "3.6.0";
+pub(super) const MINOR_VERSION: &str = "3.6.0";
 /// Actions of an [`AlarmRequest`].
 const GET_ALARMS: i32 = 0;
 const ACTIVATE_ALARM: i32 = 1;

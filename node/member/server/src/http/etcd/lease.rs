@@ -17,7 +17,7 @@ use super::responses;
 use crate::router::Router;
 
 /// Limits of a TTL in seconds, as in etcd with its default timeouts. A shorter TTL is raised.
-const MIN_TTL_S: i64 = 2;
+pub(super) const MIN_TTL_S: i64 = 2;
 const MAX_TTL_S: i64 = 9_000_000_000;
 /// Maximum number of renewals in one log entry. Their responses are small enough to need no reservation.
 const MAX_RENEWALS: usize = 256;

@@ -1,7 +1,7 @@
 //! The etcd API on the client port, as gRPC and as JSON. [`annulus_etcd`] has the protocol.
 //!
 //! ```text
-//!  serve ─▶ admission ───▶ call ─▶ kv · lease · watch · concurrency · cluster · health ─▶ Router
+//!  serve ─▶ admission ───▶ call ─▶ kv · lease · watch · concurrency · cluster · health · snapshot ─▶ Router
 //!                       requests ─▶┘            └─▶ responses
 //! ```
 //!
@@ -25,4 +25,5 @@ mod reader;
 mod requests;
 mod responses;
 pub(super) mod serve;
+mod snapshot;
 mod watch;

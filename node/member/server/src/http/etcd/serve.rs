@@ -13,7 +13,7 @@ use http::{Request, Version};
 use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
-use super::{cluster, concurrency, errors, health, kv, lease, watch};
+use super::{cluster, concurrency, errors, health, kv, lease, snapshot, watch};
 use crate::http::admission::admit;
 use crate::http::admission::gate::Gate;
 use crate::http::admission::target::Target;
@@ -105,7 +105,7 @@ impl<R: Router> Received<'_, R> {
             Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
                 kv::handle(&call, self.visit, method, &mut requests, exchange).await
             }
-            // Boxed, because a future is as large as its largest handler.
+            // The rarer handlers are boxed, because a future is as large as its largest one.
             Method::Watch => Box::pin(watch::session::handle(call, requests, &self.parts.headers)).await,
             _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
         }
@@ -202,6 +202,10 @@ async fn handle_other<R: Router>(
         | Method::Leader
         | Method::Observe
         | Method::Resign => concurrency::handle(call, method, requests).await,
+        Method::Snapshot => {
+            let Empty {} = requests.only().await?;
+            snapshot::handle(call).await
+        }
         Method::Alarm => cluster::alarm(&call, &requests.only().await?).await,
         Method::MemberList | Method::Status | Method::AuthStatus | Method::Defragment => {
             let Empty {} = requests.only().await?;

@@ -194,7 +194,7 @@ fn rejected_json_calls_name_the_remedy_and_keep_the_connection() {
         for (request, status, part) in [
             ("POST /v3beta/kv/put", 503, "all members run a release"),
             ("POST /v3/cluster/member/add", 501, "`annulus members`"),
-            ("POST /v3/maintenance/snapshot", 501, "`annulus backup create`"),
+            ("POST /v3/maintenance/hash", 501, "`annulus check`"),
             ("GET /v3/kv/put", 501, "only POST"),
             ("POST /v3/kv/get", 404, "unknown"),
             ("POST /etcdserverpb.KV/Put", 400, "gRPC needs HTTP/2"),
