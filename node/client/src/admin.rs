@@ -518,11 +518,12 @@ impl Admin {
         self.replace_policy(policy).await
     }
 
-    /// Like [`Admin::policy`], but includes the rules for keyspaces, the limits and the audited prefixes.
+    /// Like [`Admin::policy`], but includes the parts that members return only on request.
     pub async fn full_policy(&self) -> Result<FullPolicy> {
         let path = Route::AdminPolicy.path();
-        for query in ["keyspace_rules=true&limits=true&audit=true", "keyspace_rules=true"] {
-            match self.get_json(&format!("{path}?{query}")).await {
+        let parts = ["keyspace_rules=true", "limits=true&audit=true", "prefix_rules=true&passwords=true"];
+        for count in (1..=parts.len()).rev() {
+            match self.get_json(&format!("{path}?{}", parts[..count].join("&"))).await {
                 // The member's release does not have one of these parts.
                 Err(Error::Refused(problem)) if problem.is(Kind::UnknownParameter) => {}
                 result => return result,

@@ -19,10 +19,12 @@ mod mirror;
 mod pager;
 mod progress;
 mod receiver;
+mod roles;
 mod snapshot;
 mod source;
 mod switch;
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -31,6 +33,9 @@ use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::keyspaces::Import;
 use annulus_command::output::{self, Format};
+use annulus_etcd::Code;
+use annulus_etcd_client::Failure as CallFailure;
+use annulus_etcd_snapshot::{Role, User};
 use indicatif::BinaryBytes;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,6 +45,7 @@ pub use load::Target;
 use load::{Copied, Load};
 use mirror::Mirror;
 use progress::Progress;
+use roles::Rules;
 use source::Source;
 use switch::SWITCH;
 
@@ -88,14 +94,15 @@ pub async fn run(arguments: &Import, format: Format, target: &impl Target) -> Re
 async fn import_file(arguments: &Import, format: Format, target: &impl Target, path: &Path) -> Result<(), Failure> {
     let progress = Progress::new();
     // First, so that a damaged file changes nothing in the store.
-    let snapshot = snapshot::open(path, &progress).await?;
+    let mut snapshot = snapshot::open(path, &progress).await?;
     if arguments.replace && snapshot.key_count() == 0 {
         return Err(empty_source("--from-snapshot"));
     }
+    let rules = show_rules(arguments, &progress, snapshot.users_and_roles());
     let load = Load::begin(target, arguments, &progress).await?;
     let copied = snapshot::copy(snapshot, path, load, &progress).await.map_err(with_continuation)?;
     drop(progress);
-    print(arguments, format, &copied, None)
+    print(arguments, format, &copied, None, &rules)
 }
 
 async fn import(
@@ -110,6 +117,11 @@ async fn import(
     if arguments.replace && source.is_empty().await? {
         return Err(empty_source("--from"));
     }
+    let rules = match source.users_and_roles().await {
+        // The source is a keyspace.
+        Err(CallFailure::Status(status)) if status.code == Code::Unimplemented => Rules::default(),
+        found => show_rules(arguments, &progress, found),
+    };
     let load = Load::begin(target, arguments, &progress).await?;
     let copying = async { copy(Mirror::start(&source, load, &progress).await?, arguments, &progress, switched).await };
     let (copied, has_seen_put) = copying.await.map_err(with_continuation)?;
@@ -127,7 +139,21 @@ async fn import(
             copied.source_revision
         );
     }
-    print(arguments, format, &copied, latest)
+    print(arguments, format, &copied, latest, &rules)
+}
+
+/// Prints the roles of the source before the copy, so that the user can apply them before the switch.
+fn show_rules(arguments: &Import, progress: &Progress, found: Result<(Vec<User>, Vec<Role>), impl Display>) -> Rules {
+    let warn = |error: &_| progress.notice(&format!("warning: the roles of the source can't be read: {error}"));
+    let (users, roles) = found.inspect_err(warn).unwrap_or_default();
+    let rules = Rules::of(&arguments.name, &users, &roles);
+    if let Some(yaml) = rules.to_yaml() {
+        progress.notice(&format!(
+            "the source has these roles. Apply them with `annulus access apply`, and give their users passwords with `annulus \
+             access password set`:\n{yaml}"
+        ));
+    }
+    rules
 }
 
 fn empty_source(option: &str) -> Failure {
@@ -144,12 +170,18 @@ fn with_continuation(failure: Failure) -> Failure {
 }
 
 /// `latest` is the revision of a running source after the import.
-fn print(arguments: &Import, format: Format, copied: &Copied, latest: Option<i64>) -> Result<(), Failure> {
+fn print(
+    arguments: &Import,
+    format: Format,
+    copied: &Copied,
+    latest: Option<i64>,
+    rules: &Rules,
+) -> Result<(), Failure> {
     let (name, &Copied { keys, leases, bytes, source_revision, revision }) = (arguments.name.as_str(), copied);
     let text = match format {
         Format::Json => json!({
             "name": name, "keys": keys, "leases": leases, "bytes": bytes, "revision": revision,
-            "source_revision": source_revision, "latest_source_revision": latest,
+            "source_revision": source_revision, "latest_source_revision": latest, "rules": rules.documents,
         })
         .to_string(),
         Format::Text => format!(

@@ -101,7 +101,7 @@ impl Pager {
 }
 
 /// Returns the first key after all keys with this prefix, if there is one.
-fn end_of(prefix: &[u8]) -> Option<Bytes> {
+pub(crate) fn end_of(prefix: &[u8]) -> Option<Bytes> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
     Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
 }

@@ -7,10 +7,12 @@ use annulus_command::exit::Failure;
 use annulus_command::keyspaces::Import;
 use annulus_etcd::messages::{
     AuthenticateRequest, AuthenticateResponse, Empty, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
-    RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+    NameRequest, NamesResponse, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use annulus_etcd::{Code, Format, Message, Method, Status};
 use annulus_etcd_client::{Call, Channel, Failure as CallFailure, Link, Pings, Responses, parse_endpoint};
+use annulus_etcd_snapshot::{Permission, Role, User};
 use annulus_http::Quota;
 use annulus_tls::{Connector, Options, Pem};
 use bytes::Bytes;
@@ -37,6 +39,12 @@ pub(crate) struct Source<'a> {
     login: Option<AuthenticateRequest>,
     token: RefCell<Option<HeaderValue>>,
     cluster_id: Cell<Option<u64>>,
+}
+
+#[derive(prost::Message)]
+struct RoleResponse {
+    #[prost(message, repeated, tag = 2)]
+    permissions: Vec<Permission>,
 }
 
 /// The changes of all keys.
@@ -136,7 +144,7 @@ impl<'a> Source<'a> {
         };
         let response: RangeResponse = loop {
             let can_shrink = limit.get() > 1;
-            match self.retry(Method::Range, &read).await {
+            match self.retry(Method::Range.grpc_path(), &read).await {
                 Err(CallFailure::Status(status)) if status == Status::RESPONSE_TOO_LARGE && can_shrink => {}
                 result => break result?,
             }
@@ -155,6 +163,23 @@ impl<'a> Source<'a> {
         let request = LeaseTimeToLiveRequest { id, keys: false };
         let response: LeaseResponse = self.call(Method::TimeToLive, &request).await.map_err(explain)?;
         Ok(u64::try_from(response.granted_ttl).ok().filter(|ttl_s| *ttl_s > 0 && response.ttl >= 0))
+    }
+
+    /// Reads the users and the roles. That needs the role root.
+    pub(crate) async fn users_and_roles(&self) -> Result<(Vec<User>, Vec<Role>), CallFailure> {
+        let (mut users, mut roles) = (Vec::new(), Vec::new());
+        for name in self.call_auth::<NamesResponse>("UserList", "").await?.names {
+            users.push(User { roles: self.call_auth::<NamesResponse>("UserGet", &name).await?.names, name });
+        }
+        for name in self.call_auth::<NamesResponse>("RoleList", "").await?.names {
+            roles.push(Role { permissions: self.call_auth::<RoleResponse>("RoleGet", &name).await?.permissions, name });
+        }
+        Ok((users, roles))
+    }
+
+    async fn call_auth<M: prost::Message + Default>(&self, method: &str, name: &str) -> Result<M, CallFailure> {
+        let (path, request) = (format!("/etcdserverpb.Auth/{method}"), NameRequest { name: name.to_owned() });
+        self.retry(&path, async |link: &Link, call: Call| ask(link, &call, &request).await).await
     }
 
     /// Starts a watch on all keys.
@@ -186,7 +211,7 @@ impl<'a> Source<'a> {
             self.check(created.header.as_ref())?;
             Ok(Watch { link: link.clone(), responses, _requests: sender })
         };
-        self.retry(Method::Watch, start).await.map_err(explain)
+        self.retry(Method::Watch.grpc_path(), start).await.map_err(explain)
     }
 
     /// Returns the next response of a watch that has more events.
@@ -203,13 +228,13 @@ impl<'a> Source<'a> {
     }
 
     async fn call<M: prost::Message + Default>(&self, method: Method, request: &dyn Message) -> Result<M, CallFailure> {
-        self.retry(method, async |link: &Link, call: Call| ask(link, &call, request).await).await
+        self.retry(method.grpc_path(), async |link: &Link, call: Call| ask(link, &call, request).await).await
     }
 
     /// Before the first response, each endpoint gets one attempt, so that a mistake is reported at once.
     async fn retry<R>(
         &self,
-        method: Method,
+        path: &str,
         attempt: impl AsyncFn(&Link, Call) -> Result<R, CallFailure>,
     ) -> Result<R, CallFailure> {
         let (mut until, mut failures) = (None, 0);
@@ -217,7 +242,7 @@ impl<'a> Source<'a> {
             let link = self.channel.link().await;
             let calling = async {
                 let link = link.as_ref().map_err(Clone::clone)?;
-                attempt(link, self.head(link, method).await?).await
+                attempt(link, self.head(link, path).await?).await
             };
             let failure = match calling.await {
                 Ok(result) => return Ok(result),
@@ -244,13 +269,13 @@ impl<'a> Source<'a> {
     }
 
     /// Returns the head of a call, after logging in if that is necessary.
-    async fn head(&self, link: &Link, method: Method) -> Result<Call, CallFailure> {
-        let call = |method: Method| {
+    async fn head(&self, link: &Link, path: &str) -> Result<Call, CallFailure> {
+        let call = |path: &str| {
             let headers = HeaderMap::from_iter([(Format::Grpc.leader_header(), HeaderValue::from_static("true"))]);
-            Call { path: method.grpc_path().to_owned(), format: Format::Grpc, headers }
+            Call { path: path.to_owned(), format: Format::Grpc, headers }
         };
         if let Some(login) = self.login.as_ref().filter(|_| self.token.borrow().is_none()) {
-            let token = match ask::<AuthenticateResponse>(link, &call(Method::Authenticate), login).await {
+            let token = match ask::<AuthenticateResponse>(link, &call(Method::Authenticate.grpc_path()), login).await {
                 Err(CallFailure::Status(status)) if status == Status::AUTH_NOT_ENABLED => String::new(),
                 response => response?.token,
             };
@@ -258,7 +283,7 @@ impl<'a> Source<'a> {
             token.set_sensitive(true);
             self.token.replace(Some(token));
         }
-        let mut call = call(method);
+        let mut call = call(path);
         if let Some(token) = self.token.borrow().clone().filter(|token| !token.is_empty()) {
             call.headers.insert("token", token);
         }

@@ -76,6 +76,9 @@ pub enum Access {
     /// Create, list and revoke tokens of users
     #[command(subcommand)]
     Token(Tokens),
+    /// Set, list and remove the passwords with which clients of the etcd API log in
+    #[command(subcommand)]
+    Password(Passwords),
 }
 
 /// Arguments of `access apply`.
@@ -83,7 +86,7 @@ pub enum Access {
 #[command(
     after_help = "Each document replaces the rule of the same name. Documents of other kinds are skipped. `keys` and \
                         `locks` are prefixes without wildcards, and \"\" means all. `keyspace` is the exact name of \
-                        the subjects' only keyspace. Example:\n\n  \
+                        the subjects' only keyspace, and can have `keys`. Example:\n\n  \
                         spec:\n    subjects: [{user: alice}]\n    allow:\n      - {keys: orders/, can: [read, write]}\n      \
                         - {locks: orders-, can: [hold, inspect]}\n      - {keyspace: orders, can: [read, write]}\n    \
                         limits:\n      requestsPerSecond: 500\n      quotas: [{keys: orders/, maxBytes: 1GiB, maxKeys: 100000}]"
@@ -121,8 +124,8 @@ pub struct Check {
     pub(crate) right: Can,
     /// Key or lock name; omit it for admin and metrics
     pub(crate) name: Option<OsString>,
-    /// Check the right on this keyspace instead of a key
-    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    /// Check the right in this keyspace; without a key, on all of it
+    #[arg(long, value_name = "NAME")]
     pub(crate) keyspace: Option<String>,
     #[command(flatten)]
     pub(crate) show: Show,
@@ -231,6 +234,39 @@ pub struct RevokeTokens {
     /// Only the token with this id [default: all tokens of the user]
     #[arg(long)]
     pub(crate) id: Option<String>,
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+}
+
+/// Subcommands of `access password`.
+#[derive(Debug, Subcommand)]
+pub enum Passwords {
+    /// Set or replace the password of a user. The store keeps only a slow hash
+    Set(SetPassword),
+    /// List the users that have a password
+    List(Show),
+    /// Remove the password of a user, and end its logins immediately
+    Remove(RemovePassword),
+}
+
+/// Arguments of `access password set`.
+#[derive(Debug, Args)]
+pub struct SetPassword {
+    /// The user that the password identifies
+    #[arg(value_parser = user)]
+    pub(crate) user: String,
+    /// File with the password; - reads stdin
+    #[arg(long, short, value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+}
+
+/// Arguments of `access password remove`.
+#[derive(Debug, Args)]
+pub struct RemovePassword {
+    /// User whose password to remove
+    pub(crate) user: String,
     #[command(flatten)]
     pub(crate) connect: Connect,
 }

@@ -91,6 +91,7 @@ impl Editor {
             let mut next = self.read().await?;
             let supports_keyspaces = next.keyspace_rules.is_some();
             let supports_limits = next.limits.is_some();
+            let supports_passwords = next.passwords.is_some();
             edit(&mut next);
             let validated = next.policy.validate().and_then(|()| next.validate_keyspace_rules());
             let validated = validated.and_then(|()| next.validate_limits_and_audit());
@@ -103,12 +104,19 @@ impl Editor {
                 // An older member reports only an unknown field.
                 Err(Error::Refused(problem))
                     if kind_of(&problem) == Some(Kind::InvalidJson)
+                        && !supports_passwords
+                        && (next.passwords.is_some() || next.prefix_rules.is_some()) =>
+                {
+                    return Err(needs_release(
+                        "passwords, and rules for prefixes of keyspaces or for all certificates,",
+                    ));
+                }
+                Err(Error::Refused(problem))
+                    if kind_of(&problem) == Some(Kind::InvalidJson)
                         && !supports_limits
                         && (next.limits.is_some() || next.audit.is_some()) =>
                 {
-                    let reason = "limits and audited prefixes work only when all members run a release that supports them. \
-                                  Nothing was changed.";
-                    return Err(Failure::Refused(reason.to_owned()).see(Kind::UpdateUnfinished.slug()));
+                    return Err(needs_release("limits and audited prefixes"));
                 }
                 Err(Error::Refused(problem))
                     if kind_of(&problem) == Some(Kind::InvalidJson)
@@ -149,6 +157,12 @@ impl Editor {
             }
         }
     }
+}
+
+fn needs_release(features: &str) -> Failure {
+    let reason =
+        format!("{features} work only when all members run a release that supports them. Nothing was changed.");
+    Failure::Refused(reason).see(Kind::UpdateUnfinished.slug())
 }
 
 fn is_temporary(conflict: &Problem) -> bool {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use annulus_access::{
-    Can, FullPolicy, KeyspaceRule, KeyspaceRules, LimitRule, LimitRules, Rights, Rule, RuleIndex, Subject,
+    Can, FullPolicy, KeyspaceRule, KeyspaceRules, LimitRule, LimitRules, PrefixRule, PrefixRules, Rights, Rule,
+    RuleIndex, Subject,
 };
 use annulus_crds::limits::Limits;
 use serde_json::{Value, json};
@@ -17,6 +18,8 @@ pub struct Parts {
     /// Rights on keys, locks and the store.
     pub grants: Option<Rule>,
     pub keyspace: Option<KeyspaceRule>,
+    /// Rights on parts of a keyspace. A document gives either these or `keyspace`.
+    pub prefixes: Option<PrefixRule>,
     pub limits: Option<LimitRule>,
 }
 
@@ -28,6 +31,9 @@ pub(crate) fn of(full: &FullPolicy) -> Rules {
     }
     for (name, rule) in full.keyspace_rules.iter().flatten() {
         rules.entry(name.clone()).or_default().keyspace = Some(rule.clone());
+    }
+    for (name, rule) in full.prefix_rules.iter().flatten() {
+        rules.entry(name.clone()).or_default().prefixes = Some(rule.clone());
     }
     for (name, rule) in full.limits.iter().flatten() {
         rules.entry(name.clone()).or_default().limits = Some(rule.clone());
@@ -42,7 +48,11 @@ pub fn edit(full: &mut FullPolicy, change: impl FnOnce(&mut Rules)) {
     full.policy.rules.clear();
     full.keyspace_rules.iter_mut().for_each(KeyspaceRules::clear);
     full.limits.iter_mut().for_each(LimitRules::clear);
-    for (name, Parts { grants, keyspace, limits }) in rules {
+    full.prefix_rules.iter_mut().for_each(PrefixRules::clear);
+    for (name, Parts { grants, keyspace, prefixes, limits }) in rules {
+        if let Some(rule) = prefixes {
+            full.prefix_rules.get_or_insert_default().insert(name.clone(), rule);
+        }
         if let Some(rule) = limits {
             full.limits.get_or_insert_default().insert(name.clone(), rule);
         }
@@ -60,10 +70,11 @@ pub(crate) fn of_subject(full: &FullPolicy, subject: &str) -> Rules {
         RuleIndex::default().with_keyspaces([rule]).allows_on_request(subject, &rule.keyspace, Can::Read)
     };
     let mut rules = of(full);
-    rules.retain(|_, Parts { grants, keyspace, .. }| {
+    rules.retain(|_, Parts { grants, keyspace, prefixes, .. }| {
         grants.take_if(|rule| lacks(&rule.subjects));
         keyspace.take_if(|rule| lacks(&rule.subjects) && !may_request(rule));
-        grants.is_some() || keyspace.is_some()
+        prefixes.take_if(|rule| lacks(&rule.subjects));
+        grants.is_some() || keyspace.is_some() || prefixes.is_some()
     });
     rules
 }
@@ -73,13 +84,34 @@ impl Parts {
         self.grants.as_ref().is_some_and(|rule| Rights::of(&rule.allow).allows(can, name))
     }
 
-    pub(crate) fn allows_keyspace(&self, can: Can, keyspace: &str) -> bool {
+    pub(crate) fn allows_keyspace(&self, can: Can, keyspace: &str, key: &[u8]) -> bool {
         self.keyspace.as_ref().is_some_and(|rule| rule.keyspace == keyspace && rule.can.contains(&can))
+            || self
+                .prefixes
+                .as_ref()
+                .is_some_and(|it| it.keyspace == keyspace && Rights::of(&it.allow).allows(can, key))
+    }
+
+    pub(crate) fn keyspace_name(&self) -> Option<&String> {
+        self.keyspace.as_ref().map(|rule| &rule.keyspace).or(self.prefixes.as_ref().map(|rule| &rule.keyspace))
     }
 
     /// Returns the `spec` of the rule's document.
     pub(crate) fn to_json(&self) -> Value {
         let mut spec = self.rights_to_json();
+        if let Some(PrefixRule { subjects, keyspace, allow, .. }) = &self.prefixes {
+            if spec.is_null() {
+                spec = json!({"subjects": subjects, "allow": []});
+            }
+            for grant in allow {
+                let mut grant = json!({"keyspace": keyspace, "keys": grant.keys, "can": grant.can});
+                if spec["subjects"] != json!(subjects) {
+                    // A client that does not know prefixes has added subjects to another part.
+                    grant["subjects"] = json!(subjects);
+                }
+                spec["allow"].as_array_mut().expect("every part has this list").push(grant);
+            }
+        }
         if let Some(rule) = &self.limits {
             if spec.is_null() {
                 spec = json!({"subjects": rule.subjects, "allow": []});

@@ -335,6 +335,14 @@ messages! {
         1 name: String = string,
         2 password: String = string,
     }
+    /// Reads a user or a role of an etcd.
+    NameRequest {
+        1 name: String = string,
+    }
+    /// The users or the roles of an etcd, or the roles of a user.
+    NamesResponse {
+        2 names: Vec<String> = string repeated,
+    }
     /// The token for further calls.
     AuthenticateResponse {
         1 header: Option<ResponseHeader> = message,

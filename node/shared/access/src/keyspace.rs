@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::AuditRules;
 use crate::limits::{self, LimitRules};
+use crate::password::{self, Passwords};
 use crate::policy::{Invalid, Policy, check_rule_name};
+use crate::prefix_rule::PrefixRules;
 use crate::rule::{Can, Subject, validate_subjects};
 
 /// Start of the name of a user that can have a keyspace, and no other right. No token can have such a name, and an open store
@@ -41,7 +43,7 @@ pub struct KeyspaceRule {
     pub on_request: Vec<Subject>,
 }
 
-/// A [`VersionedPolicy`](crate::VersionedPolicy) with the rules for keyspaces, the limits and the audited prefixes.
+/// A [`VersionedPolicy`](crate::VersionedPolicy) with the parts that members return only on request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -57,6 +59,12 @@ pub struct FullPolicy {
     /// `None` has the same meaning as for `limits`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditRules>,
+    /// In a response, `None` means that not all members support these rules. In a request, it keeps the current ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix_rules: Option<PrefixRules>,
+    /// `None` has the same meaning as for `prefix_rules`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passwords: Option<Passwords>,
 }
 
 impl KeyspaceRule {
@@ -99,19 +107,23 @@ fn is_keyspace_user(subject: &Subject) -> bool {
 }
 
 impl FullPolicy {
-    /// Returns the first validation error of the rules for keyspaces. [`Policy::validate`] checks the rest.
+    /// Returns the first validation error of the rules and passwords for keyspaces. [`Policy::validate`] checks the rest.
     pub fn validate_keyspace_rules(&self) -> Result<(), Invalid> {
+        self.passwords.iter().try_for_each(password::validate)?;
+        let whole =
+            self.keyspace_rules.iter().flatten().map(|(name, it)| (name, it.validate(), &it.subjects, &it.keyspace));
+        let parts =
+            self.prefix_rules.iter().flatten().map(|(name, it)| (name, it.validate(), &it.subjects, &it.keyspace));
         let mut given = HashMap::new();
-        for (name, rule) in self.keyspace_rules.iter().flatten() {
+        for (name, validated, subjects, keyspace) in whole.chain(parts) {
             check_rule_name(name)?;
-            rule.validate().map_err(|reason| Invalid(format!("rule `{name}`: {reason}")))?;
-            for subject in &rule.subjects {
-                let (first_rule, first) = *given.entry(subject.to_string()).or_insert((name, &rule.keyspace));
-                if *first != rule.keyspace {
+            validated.map_err(|reason| Invalid(format!("rule `{name}`: {reason}")))?;
+            for subject in subjects {
+                let (first_rule, first) = *given.entry(subject.to_string()).or_insert((name, keyspace));
+                if first != keyspace {
                     return Err(Invalid(format!(
                         "a subject can have only one keyspace, but `{subject}` gets `{first}` from rule `{first_rule}` and \
-                         `{}` from rule `{name}`; use a separate subject for each keyspace",
-                        rule.keyspace
+                         `{keyspace}` from rule `{name}`; use a separate subject for each keyspace"
                     )));
                 }
             }
@@ -128,14 +140,23 @@ impl FullPolicy {
     /// Takes the rules for keyspaces from the policy that this one replaces. If a subject was removed from the other part of a
     /// rule, or that part was deleted, the subject also loses the keyspace. No subject gains one.
     pub fn inherit_keyspace_rules(&mut self, replaced: &Policy, mut rules: KeyspaceRules) {
-        let subjects = |policy: &Policy, name: &str| -> HashSet<String> {
+        rules.retain(|name, rule| self.keep_subjects(replaced, name, &mut rule.subjects));
+        self.keyspace_rules = Some(rules);
+    }
+
+    /// Like [`FullPolicy::inherit_keyspace_rules`], for the rules with prefixes.
+    pub fn inherit_prefix_rules(&mut self, replaced: &Policy, mut rules: PrefixRules) {
+        rules.retain(|name, rule| self.keep_subjects(replaced, name, &mut rule.subjects));
+        self.prefix_rules = Some(rules);
+    }
+
+    /// Removes the subjects that this policy removes from the rule with this name. Returns whether some remain.
+    fn keep_subjects(&self, replaced: &Policy, name: &str, subjects: &mut Vec<Subject>) -> bool {
+        let named = |policy: &Policy| -> HashSet<String> {
             policy.rules.get(name).into_iter().flat_map(|rule| &rule.subjects).map(Subject::to_string).collect()
         };
-        rules.retain(|name, rule| {
-            let removed = &subjects(replaced, name) - &subjects(&self.policy, name);
-            rule.subjects.retain(|subject| !removed.contains(&subject.to_string()));
-            !rule.subjects.is_empty()
-        });
-        self.keyspace_rules = Some(rules);
+        let removed = &named(replaced) - &named(&self.policy);
+        subjects.retain(|subject| !removed.contains(&subject.to_string()));
+        !subjects.is_empty()
     }
 }

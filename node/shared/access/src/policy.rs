@@ -109,6 +109,11 @@ pub(crate) fn hash(token: &[u8]) -> String {
     Sha256::digest(token).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Whether the text has this number of bytes in lower-case hexadecimal digits.
+pub(crate) fn is_hexadecimal(text: &str, bytes: usize) -> bool {
+    text.len() == 2 * bytes && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
 pub(crate) fn check_rule_name(name: &str) -> Result<(), Invalid> {
     if !(1..=512).contains(&name.len()) || name.contains(char::is_control) {
         return Err(Invalid("the name of a rule must have 1 to 512 bytes, without control characters".to_owned()));
@@ -127,7 +132,7 @@ impl Policy {
         for (index, Token { user, sha256, .. }) in self.tokens.iter().enumerate() {
             let invalid = |reason: &str| Invalid(format!("tokens[{index}]: {reason}"));
             check_user_name(user).map_err(|reason| invalid(&reason))?;
-            if sha256.len() != 64 || !sha256.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+            if !is_hexadecimal(sha256, 32) {
                 return Err(invalid("`sha256` must have 64 lower-case hexadecimal digits"));
             }
             if let Some(other) = users.insert(sha256, user).filter(|other| *other != user) {

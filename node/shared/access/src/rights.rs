@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use crate::keyspace::KeyspaceRule;
-use crate::rule::{Can, Grant, Rule, SERVICE_ACCOUNT_PREFIX};
+use crate::prefix_rule::{ALL_CERTIFICATES, PrefixRule};
+use crate::rule::{Can, Grant, Rule, SERVICE_ACCOUNT_PREFIX, Subject};
 
 /// Everything that one subject may do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,7 +18,8 @@ pub struct Rights {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Keyspace {
     name: String,
-    may_write: bool,
+    /// The rights on its keys.
+    keys: Arc<Rights>,
 }
 
 impl Rights {
@@ -29,18 +31,47 @@ impl Rights {
                 rights.prefixes[can as usize].extend(grant.prefix_for(can).map(|prefix| prefix.as_bytes().into()));
             }
         }
-        for prefixes in &mut rights.prefixes {
+        rights.sorted()
+    }
+
+    /// Returns these rights together with the prefixes of `other`.
+    pub fn with(&self, other: &Self) -> Self {
+        let mut rights = self.clone();
+        rights.prefixes.iter_mut().zip(&other.prefixes).for_each(|(own, others)| own.extend_from_slice(others));
+        rights.sorted()
+    }
+
+    fn sorted(mut self) -> Self {
+        for prefixes in &mut self.prefixes {
             prefixes.sort_unstable();
             prefixes.dedup_by(|later, kept| later.starts_with(kept));
         }
-        rights
+        self
     }
 
     /// Whether the right applies to this name, and so to all names that start with it. Rights on the store ignore the name.
     pub fn allows(&self, can: Can, name: &[u8]) -> bool {
+        self.prefix_of(can, name).is_some()
+    }
+
+    /// Whether the right applies to `start`, and to all later names before `end`.
+    pub fn allows_range(&self, can: Can, start: &[u8], end: Option<&[u8]>) -> bool {
+        let mut found = self.prefix_of(can, start);
+        while let Some(prefix) = found {
+            let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return true };
+            let after = [&prefix[..last], &[prefix[last] + 1]].concat();
+            if end.is_some_and(|end| *end <= *after) {
+                return true;
+            }
+            found = self.prefix_of(can, &after);
+        }
+        false
+    }
+
+    fn prefix_of(&self, can: Can, name: &[u8]) -> Option<&[u8]> {
         let prefixes = &self.prefixes[can as usize];
         let before = &prefixes[..prefixes.partition_point(|prefix| **prefix <= *name)];
-        before.last().is_some_and(|prefix| name.starts_with(prefix))
+        before.last().map(|prefix| &**prefix).filter(|prefix| name.starts_with(prefix))
     }
 
     /// Whether the right applies to at least one name.
@@ -48,10 +79,14 @@ impl Rights {
         !self.prefixes[can as usize].is_empty()
     }
 
-    /// Returns the name of the keyspace to which the right applies. No right on keys, and not even `Admin`, includes a keyspace.
+    /// Returns the name of the keyspace if the right applies to all of it. No right on keys, and not even `Admin`, includes a keyspace.
     pub fn keyspace(&self, can: Can) -> Option<&str> {
-        let Keyspace { name, may_write } = self.keyspace.as_ref()?;
-        (can == Can::Read || (can == Can::Write && *may_write)).then_some(name)
+        self.in_keyspace().filter(|(_, keys)| keys.allows(can, b"")).map(|(name, _)| name)
+    }
+
+    /// Returns the name of the subject's keyspace, and the rights on its keys.
+    pub fn in_keyspace(&self) -> Option<(&str, &Arc<Rights>)> {
+        self.keyspace.as_ref().map(|keyspace| (keyspace.name.as_str(), &keyspace.keys))
     }
 
     /// Whether there is no right at all.
@@ -88,7 +123,8 @@ pub struct RuleIndex {
 #[derive(Debug, Default)]
 struct SubjectRules {
     grants: Vec<Arc<[Grant]>>,
-    keyspace: Option<Keyspace>,
+    /// Its name, and the grants in it.
+    keyspace: Option<(String, Vec<Arc<[Grant]>>)>,
     rights: OnceLock<Arc<Rights>>,
 }
 
@@ -115,15 +151,29 @@ impl RuleIndex {
                 let subjects = self.on_request.entry(rule.keyspace.clone()).or_default();
                 *subjects.entry(subject.to_string()).or_default() |= rule.can.contains(&Can::Write);
             }
-            for subject in &rule.subjects {
-                let own = self.subjects.entry(subject.to_string()).or_default();
-                own.rights.take();
-                let keyspace =
-                    own.keyspace.get_or_insert_with(|| Keyspace { name: rule.keyspace.clone(), may_write: false });
-                keyspace.may_write |= keyspace.name == rule.keyspace && rule.can.contains(&Can::Write);
-            }
+            let grants = [Grant::keys("", &[Can::Read]), Grant::keys("", &rule.can)];
+            self.add_keyspace(&rule.subjects, &rule.keyspace, &grants.into());
         }
         self
+    }
+
+    /// Adds valid rules for prefixes of keyspaces.
+    pub fn with_prefixes<'a>(mut self, rules: impl IntoIterator<Item = &'a PrefixRule>) -> Self {
+        for rule in rules {
+            self.add_keyspace(&rule.subjects, &rule.keyspace, &rule.allow.as_slice().into());
+        }
+        self
+    }
+
+    fn add_keyspace(&mut self, subjects: &[Subject], keyspace: &str, grants: &Arc<[Grant]>) {
+        for subject in subjects {
+            let own = self.subjects.entry(subject.to_string()).or_default();
+            own.rights.take();
+            let (name, all) = own.keyspace.get_or_insert_with(|| (keyspace.to_owned(), Vec::new()));
+            if name == keyspace && all.last().is_none_or(|last| !Arc::ptr_eq(last, grants)) {
+                all.push(Arc::clone(grants));
+            }
+        }
     }
 
     /// Whether [`KeyspaceRule::on_request`] gives a subject this right on a keyspace.
@@ -140,7 +190,24 @@ impl RuleIndex {
     /// The rights of the subject with this name.
     pub fn rights_of(&self, subject: &str) -> Arc<Rights> {
         let Some(SubjectRules { grants, keyspace, rights }) = self.subjects.get(subject) else { return Arc::default() };
-        let grants = grants.iter().flat_map(|grants| grants.iter());
-        Arc::clone(rights.get_or_init(|| Arc::new(Rights { keyspace: keyspace.clone(), ..Rights::of(grants) })))
+        let union = |grants: &[Arc<[Grant]>]| Rights::of(grants.iter().flat_map(|grants| grants.iter()));
+        Arc::clone(rights.get_or_init(|| {
+            let keyspace =
+                keyspace.as_ref().map(|(name, keys)| Keyspace { name: name.clone(), keys: union(keys).into() });
+            Arc::new(Rights { keyspace, ..union(grants) })
+        }))
+    }
+
+    /// The rights of a user with a certificate. They include those of [`ALL_CERTIFICATES`], unless the user has another keyspace.
+    pub fn rights_of_certificate(&self, user: &str) -> Arc<Rights> {
+        let own = self.rights_of(user);
+        let keyspace = match (&own.keyspace, &self.rights_of(ALL_CERTIFICATES).keyspace) {
+            (None, Some(shared)) => shared.clone(),
+            (Some(Keyspace { name, keys }), Some(shared)) if *name == shared.name => {
+                Keyspace { name: name.clone(), keys: keys.with(&shared.keys).into() }
+            }
+            _ => return own,
+        };
+        Arc::new(Rights { prefixes: own.prefixes.clone(), keyspace: Some(keyspace) })
     }
 }

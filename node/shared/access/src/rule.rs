@@ -24,7 +24,7 @@ pub struct Rule {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Subject {
-    /// The user of a token, or the common name of a certificate.
+    /// The user of a token, or the common name of a certificate. Without that name, it is the certificate's URI.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// Name of a ServiceAccount.

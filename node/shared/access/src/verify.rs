@@ -10,6 +10,7 @@ use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::password::Passwords;
 use crate::policy::{Jwk, MIN_TOKEN_BYTES, Policy, ServiceAccounts, Token, hash};
 use crate::rule::SERVICE_ACCOUNT_PREFIX;
 
@@ -93,6 +94,14 @@ impl Verifier {
     /// Accepts the tokens of this policy.
     pub fn new(policy: &Policy) -> Self {
         Self { tokens: policy.tokens.clone(), service_accounts: policy.service_accounts.clone() }
+    }
+
+    /// Also accepts the tokens that logins with these passwords return.
+    pub fn with_passwords(mut self, passwords: &Passwords) -> Self {
+        for (user, password) in passwords {
+            self.tokens.push(Token { user: user.clone(), sha256: password.sha256.clone(), expires_at: None });
+        }
+        self
     }
 
     /// Returns the subject of a token that is valid at `now_s` (Unix time in seconds).

@@ -6,6 +6,8 @@
 //!          revision 't'                  KeyValue with only the key   a deletion
 //!          revision                      (empty)                      from `etcdutl snapshot restore --bump-revision`
 //! lease    id:i64                        Lease
+//! authUsers  name                        User
+//! authRoles  name                        Role
 //! meta     "scheduledCompactRev"         revision                     the last compaction that has started
 //!          "finishedCompactRev"          revision                     the last one that has ended
 //!          "storageVersion"              text, such as "3.6.0"        since etcd 3.6
@@ -13,18 +15,20 @@
 //! revision   main:u64 '_' sub:u64        `sub` counts the changes of one transaction
 //! ```
 //!
-//! The bucket `key` has all changes that are not compacted, and the last put of each key. The other buckets have the members,
-//! users, roles and alarms.
+//! The bucket `key` has all changes that are not compacted, and the last put of each key. The other buckets have the members
+//! and alarms.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
 
 pub(crate) const KEY: &str = "key";
 pub(crate) const LEASE: &str = "lease";
+pub(crate) const USERS: &str = "authUsers";
+pub(crate) const ROLES: &str = "authRoles";
 pub(crate) const META: &str = "meta";
 /// The buckets that etcd creates, in ascending order.
 pub(crate) const ALL: [&str; 10] =
-    ["alarm", "auth", "authRoles", "authUsers", "cluster", KEY, LEASE, "members", "members_removed", META];
+    ["alarm", "auth", ROLES, USERS, "cluster", KEY, LEASE, "members", "members_removed", META];
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
@@ -57,6 +61,44 @@ pub(crate) struct Lease {
     pub(crate) id: i64,
     #[prost(uint64, tag = 2)]
     pub(crate) ttl_s: u64,
+}
+
+/// A user, without the hash of its password.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct User {
+    #[prost(string, tag = 1)]
+    pub name: String,
+    #[prost(string, repeated, tag = 3)]
+    pub roles: Vec<String>,
+}
+
+/// A named set of rights.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Role {
+    #[prost(string, tag = 1)]
+    pub name: String,
+    #[prost(message, repeated, tag = 2)]
+    pub permissions: Vec<Permission>,
+}
+
+/// A right on a range. Without an end, the range has one key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Permission {
+    #[prost(int32, tag = 1)]
+    pub kind: i32,
+    #[prost(bytes = "bytes", tag = 2)]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", tag = 3)]
+    pub range_end: Bytes,
+}
+
+impl Permission {
+    /// The kind that allows only reads.
+    pub const READ: i32 = 0;
+    /// The kind that allows only writes.
+    pub const WRITE: i32 = 1;
+    /// The kind that allows both.
+    pub const READ_AND_WRITE: i32 = 2;
 }
 
 /// A record of the bucket `key`.

@@ -23,7 +23,7 @@ mod reader;
 mod tests;
 mod writer;
 
-pub use buckets::KeyValue;
+pub use buckets::{KeyValue, Permission, Role, User};
 pub use error::Error;
 pub use reader::Snapshot;
 pub use writer::{Bounds, ExceedsBounds, Writer};

@@ -8,7 +8,7 @@ use std::io::{Read, Seek};
 
 use sha2::{Digest, Sha256};
 
-use crate::buckets::{self, Change, KeyValue};
+use crate::buckets::{self, Change, KeyValue, Role, User};
 use crate::database::{Cursor, Database, Entry, Node, invalid};
 use crate::error::Error;
 
@@ -88,6 +88,20 @@ impl<R: Read + Seek> Snapshot<R> {
             cursor = None;
             last.err().map(Err)
         })
+    }
+
+    /// Reads the users and the roles.
+    pub fn users_and_roles(&mut self) -> Result<(Vec<User>, Vec<Role>), Error> {
+        Ok((self.read_all(buckets::USERS)?, self.read_all(buckets::ROLES)?))
+    }
+
+    fn read_all<M: prost::Message + Default>(&mut self, bucket: &str) -> Result<Vec<M>, Error> {
+        let Some(root) = self.database.bucket(bucket)? else { return Ok(Vec::new()) };
+        let (mut cursor, mut all) = (self.database.cursor(root), Vec::new());
+        while let Some(Entry { value, start, .. }) = self.database.next(&mut cursor)? {
+            all.push(M::decode(value).map_err(|_| invalid("user or role", start))?);
+        }
+        Ok(all)
     }
 
     fn next_key(&mut self, cursor: &mut Cursor) -> Result<Option<KeyValue>, Error> {

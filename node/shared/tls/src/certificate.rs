@@ -73,6 +73,27 @@ impl Certificate {
     }
 }
 
+/// Returns the user of a certificate without a common name: its only URI, as in SPIFFE. Returns `None` if it has a common name,
+/// also an unusable one.
+pub(crate) fn user_without_common_name(der: &[u8]) -> Option<String> {
+    let (_, parsed) = X509Certificate::from_der(der).ok()?;
+    if parsed.subject().iter_common_name().next().is_some() {
+        return None;
+    }
+    let extension = parsed.subject_alternative_name().ok()?;
+    let names = extension.iter().flat_map(|names| &names.value.general_names);
+    let uris =
+        Vec::from_iter(names.filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None }));
+    // A URI without a scheme could be the name of another user.
+    if let [uri] = uris[..]
+        && uri.contains("://")
+    {
+        Some(uri.to_owned())
+    } else {
+        None
+    }
+}
+
 fn name_text(name: &GeneralName<'_>) -> Option<String> {
     match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),

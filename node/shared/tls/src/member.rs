@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, CommonState};
 use tokio_rustls::{client, server};
 
 use crate::acceptor::Acceptor;
-use crate::certificate::{Certificate, time_text, unix_time};
+use crate::certificate::{Certificate, time_text, unix_time, user_without_common_name};
 use crate::connector::{client_config, connect};
 use crate::error::{Error, describe};
 use crate::pem::{Content, Pem, provider};
@@ -58,7 +58,7 @@ pub enum Role {
     Member,
     /// The operator of the store.
     Operator,
-    /// The user in the common name, which can be empty.
+    /// The user in the common name, or without one in the only URI. It can be empty.
     User(String),
 }
 
@@ -143,7 +143,7 @@ impl MemberTls {
         } else if certificate.has_name(&operator_name(&self.member_name)) {
             Role::Operator
         } else {
-            Role::User(certificate.common_name)
+            Role::User(user_without_common_name(der).unwrap_or(certificate.common_name))
         };
         Ok(Some(Peer { role, not_after_s: certificate.not_after_s }))
     }

@@ -2,7 +2,7 @@
 //!
 //! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace.
 
-use annulus_access::{Can, Grant, KeyspaceRule, Rule};
+use annulus_access::{ALL_CERTIFICATES, Can, Grant, KeyspaceRule, PrefixRule, Rule};
 use annulus_crds::limits::Limits;
 use annulus_crds::storage_access::Subject;
 use annulus_files::Mistake;
@@ -126,14 +126,26 @@ fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, M
 fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistake> {
     let subjects: Vec<_> = spec.subjects.iter().map(|subject| subject.resolve(namespace)).collect();
     let (mut parts, mut allow) = (Parts::default(), Vec::new());
+    let is_for_certificates = subjects.iter().any(|subject| subject.user.as_deref() == Some(ALL_CERTIFICATES));
     for (index, Allowed { keys, locks, keyspace, can }) in spec.allow.into_iter().enumerate() {
         let place = || object.field("spec")?.field("allow")?.items()?.nth(index);
         let mistake = |reason: &str| place().unwrap_or(object).mistake(format!("spec: allow[{index}]: {reason}"));
         match keyspace {
-            Some(_) if keys.is_some() || locks.is_some() => {
-                return Err(mistake("rights apply to a whole keyspace, so it can't have `keys` or `locks`"));
+            Some(_) if locks.is_some() => {
+                return Err(mistake("the locks of a keyspace are keys, so write `keys` instead of `locks`"));
             }
-            Some(_) if parts.keyspace.is_some() => return Err(mistake("a subject can have only one keyspace")),
+            Some(name) if parts.keyspace_name().is_some_and(|first| *first != name) => {
+                return Err(mistake("a subject can have only one keyspace"));
+            }
+            // A forgotten prefix must not mean all keys.
+            Some(_) if keys.is_none() && place().is_some_and(|item| item.field("keys").is_some()) => {
+                return Err(mistake("`keys` has no prefix; for the whole keyspace, remove it"));
+            }
+            Some(name) if keys.is_some() || is_for_certificates || parts.keyspace.is_some() => {
+                let rule = parts.prefixes.get_or_insert_with(|| PrefixRule::new(subjects.clone(), name, Vec::new()));
+                rule.allow.push(Grant::keys(keys.unwrap_or_default(), &can));
+                rule.validate().map_err(|reason| mistake(&reason))?;
+            }
             Some(name) => {
                 let rule = KeyspaceRule::new(subjects.clone(), name, &can);
                 rule.validate().map_err(|reason| place().unwrap_or(object).mistake(format!("spec: {reason}")))?;
@@ -146,7 +158,7 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
             }
         }
     }
-    if !allow.is_empty() || parts.keyspace.is_none() {
+    if !allow.is_empty() || parts.keyspace_name().is_none() {
         let rule = Rule { subjects: subjects.clone(), allow };
         rule.validate().map_err(|reason| object.mistake(format!("spec: {reason}")))?;
         parts.grants = Some(rule);
@@ -192,13 +204,27 @@ mod tests {
     }
 
     #[test]
+    fn a_listed_rule_with_prefixes_of_a_keyspace_can_be_applied_again() {
+        let allow = "[{keyspace: a, can: [read]}, {keyspace: a, keys: b/, can: [write]}]";
+        for (user, prefixes) in [("alice", 1), (ALL_CERTIFICATES, 2)] {
+            let text = format!("spec: {{subjects: [{{user: '{user}'}}], allow: {allow}}}");
+            let rules = read(&text, Some("file"), None).unwrap();
+            assert_eq!(rules["file"].prefixes.as_ref().unwrap().allow.len(), prefixes);
+            let listed = serde_json::json!({"spec": rules["file"].to_json()}).to_string();
+            assert_eq!(read(&listed, Some("file"), None).unwrap(), rules);
+        }
+    }
+
+    #[test]
     fn a_mistake_is_reported_with_its_line() {
         for (text, line, expected) in [
             (SPEC.replace("write", "wirte"), 5, "wirte"),
             (SPEC.replace("keys", "key"), 5, "unknown field `key`"),
             (SPEC.replace("write", "hold"), 5, "allow[0]"),
             (SPEC.replace("keys", "keyspace"), 5, "the name of a keyspace"),
-            (SPEC.replace("keys", "keyspace: a, keys"), 5, "a whole keyspace"),
+            (SPEC.replace("keys", "keyspace: a, locks"), 5, "`keys` instead of `locks`"),
+            (SPEC.replace("keys: orders/", "keyspace: a, keys: "), 5, "`keys` has no prefix"),
+            (SPEC.replace("alice", ALL_CERTIFICATES), 1, "must not start with `system:`"),
             (SPEC.replace("keys: orders/", "keyspace: a") + "    - {keyspace: b, can: [read]}", 6, "only one keyspace"),
             (format!("{SPEC}  limits: {{requestsPerSecond: 0}}"), 6, "at least 1"),
             (format!("{SPEC}  limits: {{quotas: [{{keys: a/}}]}}"), 6, "quotas[0]: it must limit"),

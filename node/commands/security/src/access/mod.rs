@@ -3,6 +3,7 @@
 pub mod documents;
 mod full_quotas;
 mod limits;
+mod passwords;
 mod text;
 pub mod tokens;
 
@@ -38,6 +39,7 @@ pub async fn run(command: Access) -> Result<(), Failure> {
         Access::Rate(arguments) => limits::rate(&arguments).await,
         Access::Audit(arguments) => limits::audit(&arguments).await,
         Access::Token(command) => tokens::run(command).await,
+        Access::Password(command) => passwords::run(command).await,
     }
 }
 
@@ -52,7 +54,8 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
     warn_if_open(&editor.change(|full| rules::edit(full, |all| all.extend(rules.clone()))).await?.policy);
     warn_of_missing_keyspaces(&editor, &rules).await;
     for (name, rule) in &rules {
-        let grants = rule.grants.iter().flat_map(|rule| &rule.allow);
+        let grants =
+            rule.grants.iter().flat_map(|rule| &rule.allow).chain(rule.prefixes.iter().flat_map(|rule| &rule.allow));
         let prefixes = grants.flat_map(|grant| grant.keys.iter().chain(&grant.locks));
         let quotas = rule.limits.iter().flat_map(|rule| &rule.quotas).map(|quota| &quota.keys);
         prefixes.chain(quotas).for_each(|prefix| warn_of_wildcard(prefix));
@@ -87,6 +90,10 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
             if !rule.on_request.is_empty() {
                 add_row(&rule.on_request, format!("{allow}, through a sidecar"));
             }
+        }
+        if let Some(rule) = &parts.prefixes {
+            let allow = Vec::from_iter(rule.allow.iter().map(grant_text)).join("; ");
+            add_row(&rule.subjects, format!("in keyspace {:?}: {allow}", rule.keyspace));
         }
         if let Some(rule) = &parts.limits {
             if let Some(rate) = rule.requests_per_second {
@@ -130,7 +137,7 @@ async fn delete(DeleteRules { names, connect }: &DeleteRules) -> Result<(), Fail
 
 async fn check(Check { subject, right, name, keyspace, show }: &Check) -> Result<(), Failure> {
     let name = match (right, name) {
-        (Can::Read | Can::Write, _) if keyspace.is_some() => Vec::new(),
+        (Can::Read | Can::Write, _) if keyspace.is_some() => name.as_deref().map(input::name).unwrap_or_default(),
         _ if keyspace.is_some() => {
             return Err(Failure::Usage("the rights on a keyspace are read and write".to_owned()));
         }
@@ -143,7 +150,7 @@ async fn check(Check { subject, right, name, keyspace, show }: &Check) -> Result
     let (rules, policy) = (rules::of_subject(&full, subject), full.policy);
     warn_if_open(&policy);
     let allowing = rules.iter().filter(|(_, parts)| match keyspace {
-        Some(keyspace) => parts.allows_keyspace(*right, keyspace),
+        Some(keyspace) => parts.allows_keyspace(*right, keyspace, &name),
         None => parts.allows(*right, &name),
     });
     let allowing: Vec<&str> = allowing.map(|(name, _)| name.as_str()).collect();
@@ -171,8 +178,7 @@ fn warn_if_open(policy: &Policy) {
 
 /// Warns about each rule whose keyspace does not exist. Without a complete list of the keyspaces, it prints nothing.
 async fn warn_of_missing_keyspaces(editor: &Editor, rules: &Rules) {
-    let named: Vec<_> =
-        rules.iter().filter_map(|(name, parts)| Some((name, &parts.keyspace.as_ref()?.keyspace))).collect();
+    let named: Vec<_> = rules.iter().filter_map(|(name, parts)| Some((name, parts.keyspace_name()?))).collect();
     if named.is_empty() {
         return;
     }

@@ -20,8 +20,8 @@ pub struct StreamId(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     Create(Create),
-    /// A request to create a watch for which the member has no place.
-    CreateBeyondLimit,
+    /// A request to create a watch that the runtime does not allow.
+    Reject(Rejection),
     /// An unknown id gets no response.
     Cancel(WatchId),
     /// Gets no response if the stream has no watches, or one that starts in the future.
@@ -106,6 +106,7 @@ pub enum Rejection {
     EmptyRange,
     DuplicateId,
     TooManyWatches,
+    Forbidden,
 }
 
 /// The runtime's next action for a stream.

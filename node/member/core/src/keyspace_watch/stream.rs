@@ -271,7 +271,7 @@ impl Stream {
                     Err(reason) => Response::Rejected { reason, revision },
                 })
             }
-            Request::CreateBeyondLimit => Some(Response::Rejected { reason: Rejection::TooManyWatches, revision }),
+            Request::Reject(reason) => Some(Response::Rejected { reason, revision }),
             Request::Cancel(watch) => self.uses(watch).then(|| {
                 self.remove(feed, watch);
                 self.compacted.retain(|id| *id != watch);

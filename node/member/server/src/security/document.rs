@@ -5,8 +5,9 @@
 //! | `POLICY` | all that have a policy |
 //! | `[POLICY, KEYSPACE_RULES]` | that of keyspaces |
 //! | `[POLICY, KEYSPACE_RULES, LIMITS, AUDIT]` | 15 |
+//! | `[POLICY, KEYSPACE_RULES, LIMITS, AUDIT, PREFIX_RULES, PASSWORDS]` | 16 |
 
-use annulus_access::{AuditRules, KeyspaceRules, LimitRules, Policy};
+use annulus_access::{AuditRules, KeyspaceRules, LimitRules, Passwords, Policy, PrefixRules};
 use bytes::Bytes;
 use serde::Deserialize;
 
@@ -19,6 +20,10 @@ pub(crate) struct Document {
     pub(crate) limits: LimitRules,
     #[serde(default)]
     pub(crate) audit: AuditRules,
+    #[serde(default)]
+    pub(crate) prefix_rules: PrefixRules,
+    #[serde(default)]
+    pub(crate) passwords: Passwords,
 }
 
 impl Document {
@@ -30,9 +35,15 @@ impl Document {
         !self.limits.is_empty() || !self.audit.is_empty()
     }
 
+    pub(crate) fn has_prefixes_or_passwords(&self) -> bool {
+        !self.prefix_rules.is_empty() || !self.passwords.is_empty()
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
-        let Self { policy, keyspace_rules, limits, audit } = self;
-        let json = if self.has_limits_or_audit() {
+        let Self { policy, keyspace_rules, limits, audit, prefix_rules, passwords } = self;
+        let json = if self.has_prefixes_or_passwords() {
+            serde_json::to_vec(&(policy, keyspace_rules, limits, audit, prefix_rules, passwords))
+        } else if self.has_limits_or_audit() {
             serde_json::to_vec(&(policy, keyspace_rules, limits, audit))
         } else if !keyspace_rules.is_empty() {
             serde_json::to_vec(&(policy, keyspace_rules))
@@ -72,7 +83,11 @@ mod tests {
             r#""quotas":[{"keys":"a/","max_bytes":9,"max_keys":2}]}}"#
         );
         let audit = r#"{"keys":["a/"],"keyspaces":{"shop":[""]}}"#;
+        let prefixes =
+            r#"{"a":{"subjects":[{"user":"bob"}],"keyspace":"shop","allow":[{"keys":"a/","can":["read"]}]}}"#;
+        let passwords = r#"{"bob":{"salt":"01","iterations":1000,"sha256":"02"}}"#;
         for (text, counts) in [
+            (format!("[{policy},{{}},{{}},{{}},{prefixes},{passwords}]"), [0, 0, 0]),
             (policy.to_owned(), [0, 0, 0]),
             (format!("[{policy},{rules}]"), [1, 0, 0]),
             (format!("[{policy},{rules},{limits},{{}}]"), [1, 1, 0]),

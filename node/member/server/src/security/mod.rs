@@ -18,6 +18,7 @@ pub(crate) mod audit;
 pub(crate) mod document;
 pub(crate) mod follow;
 pub(crate) mod handshake;
+pub(crate) mod logins;
 mod metrics;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -32,6 +33,7 @@ use annulus_tls::MemberTls;
 
 use self::audit::Audit;
 use self::document::Document;
+use self::logins::{Logins, Users};
 use crate::config::Config;
 
 /// An error while loading the security settings.
@@ -64,6 +66,7 @@ pub struct Security {
     has_tls_peer: AtomicBool,
     plain_links: AtomicUsize,
     pub(crate) audit: Audit,
+    pub(crate) logins: Logins,
 }
 
 /// One version of the policy, prepared for requests.
@@ -73,6 +76,7 @@ pub(crate) struct InEffect {
     pub(crate) clients: Clients,
     pub(crate) tls: Tls,
     pub(crate) verifier: Verifier,
+    pub(crate) users: Arc<Users>,
     pub(crate) rules: RuleIndex,
     pub(crate) has_keyspace_rules: bool,
     pub(crate) limits: LimitIndex,
@@ -84,16 +88,20 @@ pub(crate) struct InEffect {
 pub(crate) struct PlainLink<'a>(&'a AtomicUsize);
 
 impl InEffect {
-    fn new(record: Record, Document { policy, keyspace_rules, limits, audit }: &Document) -> Arc<Self> {
-        let verifier = Verifier::new(policy);
-        let rules = RuleIndex::new(policy.rules.values()).with_keyspaces(keyspace_rules.values());
+    fn new(record: Record, document: &Document) -> Arc<Self> {
+        let Document { policy, keyspace_rules, limits, audit, prefix_rules, passwords } = document;
+        let verifier = Verifier::new(policy).with_passwords(passwords);
+        let rules = RuleIndex::new(policy.rules.values())
+            .with_keyspaces(keyspace_rules.values())
+            .with_prefixes(prefix_rules.values());
         Arc::new(Self {
             record,
             clients: policy.clients,
             tls: policy.tls,
             verifier,
+            users: Arc::new(Users::new(passwords.clone())),
             rules,
-            has_keyspace_rules: !keyspace_rules.is_empty(),
+            has_keyspace_rules: !keyspace_rules.is_empty() || !prefix_rules.is_empty(),
             limits: LimitIndex::new(limits),
             has_limits: !limits.is_empty(),
             audit: AuditIndex::new(audit),
@@ -117,8 +125,8 @@ impl Security {
         let in_effect = RwLock::new(InEffect::new(Record::default(), &Document::new(initial.clone())));
         // Without a certificate, a member can only join an open store.
         let knows_policy = AtomicBool::new(tls.is_none());
-        let (has_refreshed, has_tls_peer, plain_links) = Default::default();
-        Self { tls, initial, in_effect, knows_policy, has_refreshed, has_tls_peer, plain_links, audit }
+        let (has_refreshed, has_tls_peer, plain_links, logins) = Default::default();
+        Self { tls, initial, in_effect, knows_policy, has_refreshed, has_tls_peer, plain_links, audit, logins }
     }
 
     /// Reads the TLS files, and opens the audit log.

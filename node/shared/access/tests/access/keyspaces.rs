@@ -1,6 +1,11 @@
 //! Access rules for keyspaces.
 
-use annulus_access::{Can, FullPolicy, Grant, KeyspaceRule, Rule, RuleIndex, Subject};
+use annulus_access::{
+    ALL_CERTIFICATES, Can, FullPolicy, Grant, KeyspaceRule, Password, Policy, PrefixRule, Rights, Rule, RuleIndex,
+    Subject, Verifier,
+};
+use proptest::collection::vec;
+use proptest::prelude::*;
 
 const BOTH: &[Can] = &[Can::Read, Can::Write];
 
@@ -93,4 +98,61 @@ fn a_service_account_can_name_the_keyspaces_of_its_namespace() {
         assert_eq!(rights(stranger), [false; 3], "{stranger}");
     }
     assert!(index.rights_of("system:serviceaccount:team:app").is_empty());
+}
+
+fn prefix_rule(user: &str, keyspace: &str, prefix: &str) -> PrefixRule {
+    PrefixRule::new(vec![Subject::user(user)], keyspace, vec![Grant::keys(prefix, BOTH)])
+}
+
+#[test]
+fn a_prefix_gives_neither_the_whole_keyspace_nor_a_second_one() {
+    let rights = RuleIndex::default().with_prefixes([&prefix_rule("alice", "shop", "a/")]).rights_of("alice");
+    assert!(rights.keyspace(Can::Read).is_none() && !rights.allows_any(Can::Read));
+    let mut full = FullPolicy::default();
+    full.keyspace_rules = Some([("a".into(), rule("alice", "shop", BOTH))].into());
+    full.prefix_rules = Some([("b".into(), prefix_rule("alice", "bank", "a/"))].into());
+    assert!(full.validate_keyspace_rules().unwrap_err().0.contains("only one keyspace"));
+}
+
+#[test]
+fn the_rule_for_all_certificates_adds_only_to_its_own_keyspace() {
+    let rules = [(ALL_CERTIFICATES, "shop", "all/"), ("alice", "shop", "own/"), ("bob", "bank", "own/")];
+    let index = RuleIndex::default().with_prefixes(&rules.map(|(user, name, prefix)| prefix_rule(user, name, prefix)));
+    for (user, expected) in
+        [("alice", ("shop", [true, true])), ("bob", ("bank", [false, true])), ("carol", ("shop", [true, false]))]
+    {
+        let rights = index.rights_of_certificate(user);
+        let (name, keys) = rights.in_keyspace().unwrap();
+        assert_eq!((name, [b"all/", b"own/"].map(|key| keys.allows(Can::Write, key))), expected);
+    }
+    assert!(index.rights_of("carol").is_empty(), "a token is no certificate");
+}
+
+/// The token is from Python's `hashlib.pbkdf2_hmac`.
+#[test]
+fn a_stored_password_keeps_its_token() {
+    let password = Password::new(b"secret", 7, 1000);
+    let token = password.check(b"secret").unwrap();
+    assert_eq!(
+        (token.as_str(), password.check(b"secret ")),
+        ("feee0d3f872455e8a3aac3c89e17bf7c7a50995da4ddfef264378a564214aff6", None)
+    );
+    let verifier = Verifier::new(&Policy::default()).with_passwords(&[("alice".to_owned(), password.clone())].into());
+    assert_eq!(verifier.verify(token.as_bytes(), 0).unwrap().subject, "alice");
+    assert!(verifier.verify(password.sha256.as_bytes(), 0).is_err());
+}
+
+proptest! {
+    #[test]
+    fn a_range_is_allowed_exactly_if_all_its_keys_are(prefixes in vec("[b-d]{0,2}", 0..6), start in "[a-e]{0,3}", end in "[a-e]{1,3}") {
+        let rights = Rights::of(&Vec::from_iter(prefixes.iter().map(|prefix| Grant::keys(prefix, BOTH))));
+        let mut keys = vec![String::new()];
+        for _ in 0..3 {
+            keys.extend(keys.clone().iter().flat_map(|key| "abcde".chars().map(move |letter| format!("{key}{letter}"))));
+        }
+        let mut inside = keys.iter().filter(|key| **key == start || (start < **key && **key < end));
+        let expected = inside.all(|key| rights.allows(Can::Read, key.as_bytes()));
+        prop_assert_eq!(rights.allows_range(Can::Read, start.as_bytes(), Some(end.as_bytes())), expected);
+        prop_assert_eq!(rights.allows_range(Can::Read, start.as_bytes(), None), prefixes.contains(&String::new()));
+    }
 }

@@ -69,6 +69,37 @@ pub(super) struct VersionedPolicy {
     limits: BTreeMap<String, LimitRule>,
     /// Returned only with `audit=true`, from format level 15. A request without this field keeps it.
     audit: AuditRules,
+    /// Rules by their names. Returned only with `prefix_rules=true`, from format level 16. A request without this field keeps them,
+    /// like `keyspace_rules`.
+    prefix_rules: BTreeMap<String, PrefixRule>,
+    /// By the names of their users. Returned only with `passwords=true`, from format level 16. A request without this field keeps them.
+    passwords: BTreeMap<String, Password>,
+}
+
+/// Gives rights on prefixes of one keyspace to all subjects. The user `system:certificates` matches all client certificates.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
+struct PrefixRule {
+    #[schemars(with = "Vec<Subject>", length(min = 1))]
+    subjects: Vec<access::Subject>,
+    keyspace: String,
+    /// Each item has `keys`.
+    #[schemars(with = "Vec<Grant>", length(min = 1))]
+    allow: Vec<access::Grant>,
+}
+
+/// The hash of a password. Its token is the 32 bytes of PBKDF2 with HMAC-SHA-256, in lower-case hexadecimal digits.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
+struct Password {
+    /// This text is the salt.
+    #[schemars(pattern("^[0-9a-f]{32}$"))]
+    salt: String,
+    #[schemars(range(min = 1000, max = 5_000_000))]
+    iterations: u32,
+    /// SHA-256 of the token.
+    #[schemars(pattern("^[0-9a-f]{64}$"))]
+    sha256: String,
 }
 
 /// A request rate, quotas, or both. If several rules limit one subject or prefix, the smallest limit applies.

@@ -51,7 +51,7 @@ fn ids_are_unique_and_invalid_watches_are_rejected() {
         (Request::Create(Create { id: 1, ..all(0) }), rejected(Rejection::DuplicateId)),
         (Request::Create(all(-1)), rejected(Rejection::NegativeRevision)),
         (Request::Create(Create::of(range("b", "b"), 0)), rejected(Rejection::EmptyRange)),
-        (Request::CreateBeyondLimit, rejected(Rejection::TooManyWatches)),
+        (Request::Reject(Rejection::TooManyWatches), rejected(Rejection::TooManyWatches)),
         (Request::Create(all(i64::MAX)), created(2)),
         (Request::Cancel(1), vec![Response::Cancelled { watch: 1, revision: 1 }]),
         (Request::Cancel(1), vec![]),

@@ -6,7 +6,7 @@ use annulus_access::{FullPolicy, KeyspaceRule, MAX_POLICY_BYTES, MemberTlsStep};
 use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
-use annulus_core::map::level::INSIGHT_LEVEL;
+use annulus_core::map::level::{INSIGHT_LEVEL, PASSWORD_LEVEL};
 use annulus_core::map::policy::{NAMED_KEYSPACE_LEVEL, Outcome, POLICY_LEVEL, Record, Replace};
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_http::response::content;
@@ -33,22 +33,28 @@ const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
 type Requirement = (u16, &'static str);
 
 pub(crate) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
-    let [keyspaces, limits, audit] = query::parameters(parts.uri.query(), ["keyspace_rules", "limits", "audit"])?;
-    let (keyspaces, limits, audit) =
-        (query::flag("keyspace_rules", keyspaces)?, query::flag("limits", limits)?, query::flag("audit", audit)?);
+    let names = ["keyspace_rules", "limits", "audit", "prefix_rules", "passwords"];
+    let mut wanted = [false; 5];
+    for (at, value) in query::parameters(parts.uri.query(), names)?.into_iter().enumerate() {
+        wanted[at] = query::flag(names[at], value)?;
+    }
+    let [keyspaces, limits, audit, prefixes, passwords] = wanted;
     let current = current(edge).await?;
     let (version, stored) = (current.version(), edge.resources.security.document(&current));
     let level = edge.map()?.level;
-    let body = if document::has_parts(&stored) || keyspaces || limits || audit {
+    let body = if document::has_parts(&stored) || wanted.contains(&true) {
         in_background(move || {
             let (stored, mut full) = (decode(&stored)?, FullPolicy::default());
             // Below its level, a field is omitted, because the client may send this body back to an older member.
-            let has_limits = level >= INSIGHT_LEVEL || stored.has_limits_or_audit();
+            let has_passwords = level >= PASSWORD_LEVEL || stored.has_prefixes_or_passwords();
+            let has_limits = has_passwords || level >= INSIGHT_LEVEL || stored.has_limits_or_audit();
             let has_keyspaces = has_limits || level >= KEYSPACE_LEVEL || !stored.keyspace_rules.is_empty();
             (full.version, full.policy) = (version, stored.policy);
             full.keyspace_rules = (keyspaces && has_keyspaces).then_some(stored.keyspace_rules);
             full.limits = (limits && has_limits).then_some(stored.limits);
             full.audit = (audit && has_limits).then_some(stored.audit);
+            full.prefix_rules = (prefixes && has_passwords).then_some(stored.prefix_rules);
+            full.passwords = (passwords && has_passwords).then_some(stored.passwords);
             Ok(to_json(&full))
         })
         .await?
@@ -134,22 +140,28 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
     }
     let invalid = |reason: String| Problem::new(Kind::InvalidPolicy, format!("{reason}; nothing was changed"));
     full.policy.validate_after(current.tls.members).map_err(|error| invalid(error.0))?;
-    full.validate_keyspace_rules().map_err(|error| invalid(error.0))?;
     full.validate_limits_and_audit().map_err(|error| invalid(error.0))?;
-    let omits_part = full.keyspace_rules.is_none() || full.limits.is_none() || full.audit.is_none();
-    if omits_part && document::has_parts(current.record.document()) {
+    if document::has_parts(current.record.document()) {
         let replaced = decode(current.record.document())?;
         if full.keyspace_rules.is_none() {
             full.inherit_keyspace_rules(&replaced.policy, replaced.keyspace_rules);
         }
+        if full.prefix_rules.is_none() {
+            full.inherit_prefix_rules(&replaced.policy, replaced.prefix_rules);
+        }
         full.limits.get_or_insert(replaced.limits);
         full.audit.get_or_insert(replaced.audit);
+        full.passwords.get_or_insert(replaced.passwords);
     }
+    // After the inheritance, because a kept rule can give a subject another keyspace.
+    full.validate_keyspace_rules().map_err(|error| invalid(error.0))?;
     let parts = Document {
         policy: full.policy,
         keyspace_rules: full.keyspace_rules.unwrap_or_default(),
         limits: full.limits.unwrap_or_default(),
         audit: full.audit.unwrap_or_default(),
+        prefix_rules: full.prefix_rules.unwrap_or_default(),
+        passwords: full.passwords.unwrap_or_default(),
     };
     let document = parts.encode();
     if document.len() > MAX_POLICY_BYTES {
@@ -160,6 +172,9 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
 }
 
 fn requirement(document: &Document) -> Option<Requirement> {
+    if document.has_prefixes_or_passwords() {
+        return Some((PASSWORD_LEVEL, "a password, or a rule for a prefix of a keyspace or for all certificates,"));
+    }
     if document.has_limits_or_audit() {
         return Some((INSIGHT_LEVEL, "a limit or an audited prefix"));
     }

@@ -20,7 +20,7 @@
 
 use std::sync::Arc;
 
-use annulus_access::{Can, Rights, RuleIndex};
+use annulus_access::{Can, Grant, Rights, RuleIndex};
 use annulus_api::route::Right;
 use annulus_core::partition::txn::{Action, Name};
 use annulus_core::txn::Transaction;
@@ -53,9 +53,20 @@ pub(crate) struct Caller {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeyspaceAccess {
     pub(crate) name: keyspace::Name,
+    /// Whether the caller may write at least one key.
     pub(crate) may_write: bool,
+    /// The rights on its keys, unless they are the same for all keys, and include `read`.
+    pub(crate) prefixes: Option<Arc<Rights>>,
     /// Whether it is created at its first use, as `default` of an open store is.
     pub(crate) creates: bool,
+}
+
+impl KeyspaceAccess {
+    fn new(name: keyspace::Name, keys: &Arc<Rights>) -> Self {
+        let may_write = keys.allows_any(Can::Write);
+        let is_whole = keys.allows(Can::Read, b"") && may_write == keys.allows(Can::Write, b"");
+        Self { name, may_write, prefixes: (!is_whole).then(|| Arc::clone(keys)), creates: false }
+    }
 }
 
 impl Caller {
@@ -67,7 +78,7 @@ impl Caller {
     /// recognised after the change to `Authenticated`.
     pub(crate) fn new(subject: String, rights: Arc<Rights>, is_unrestricted: bool, has_policy: bool) -> Self {
         let scope = has_policy.then(|| URL_SAFE_NO_PAD.encode(&Sha256::digest(&subject)[..HASH_BYTES]));
-        let keyspace = rights.keyspace(Can::Read).and_then(|name| name.parse().ok());
+        let keyspace = rights.in_keyspace().and_then(|(name, _)| name.parse().ok());
         Self { subject: Some(subject), scope, rights, keyspace, is_unrestricted }
     }
 
@@ -103,7 +114,10 @@ impl Caller {
             return Err(Problem::new(Kind::Forbidden, detail).with("subject", subject));
         };
         let is_open = self.is_unrestricted && name == keyspace::Name::DEFAULT;
-        Ok(KeyspaceAccess { name, may_write: is_open || self.rights.keyspace(Can::Write).is_some(), creates: is_open })
+        Ok(match self.rights.in_keyspace().filter(|_| !is_open) {
+            Some((_, keys)) => KeyspaceAccess::new(name, keys),
+            None => KeyspaceAccess { name, may_write: is_open, prefixes: None, creates: is_open },
+        })
     }
 
     /// Returns the keyspace that a call has named. It never returns another one.
@@ -112,9 +126,13 @@ impl Caller {
         let own = self.keyspace().ok().filter(|own| own.name == *name);
         let allows = |can| rules.allows_on_request(subject, name.as_str(), can);
         match own {
-            Some(own) => Ok(KeyspaceAccess { may_write: own.may_write || allows(Can::Write), ..own }),
+            Some(own) if allows(Can::Write) => Ok(KeyspaceAccess { may_write: true, prefixes: None, ..own }),
+            Some(KeyspaceAccess { name, prefixes: Some(keys), .. }) if allows(Can::Read) => {
+                Ok(KeyspaceAccess::new(name, &keys.with(&Rights::of([&Grant::keys("", &[Can::Read])])).into()))
+            }
+            Some(own) => Ok(own),
             None if allows(Can::Read) => {
-                Ok(KeyspaceAccess { name: name.clone(), may_write: allows(Can::Write), creates: false })
+                Ok(KeyspaceAccess { name: name.clone(), may_write: allows(Can::Write), prefixes: None, creates: false })
             }
             None => {
                 let detail = match self.subject {

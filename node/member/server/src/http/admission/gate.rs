@@ -17,7 +17,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use annulus_access::{Can, ClientTls, Clients, Grant, KEYSPACE_USER_PREFIX, MemberTlsStep, Rights, check_user_name};
+use annulus_access::{
+    ALL_CERTIFICATES, Can, ClientTls, Clients, Grant, KEYSPACE_USER_PREFIX, MemberTlsStep, Rights, check_user_name,
+};
 use annulus_api::route::{Right, Route};
 use annulus_core::map::policy::Stamp;
 use annulus_http::{Connection, Kind, Problem};
@@ -220,10 +222,18 @@ impl Gate {
         let (subject, rights) = match role {
             Role::Member => ("system:member", admin()),
             Role::Operator => ("system:operator", admin()),
+            Role::User(name) if name.is_empty() && !policy.rules.rights_of(ALL_CERTIFICATES).is_empty() => {
+                (ALL_CERTIFICATES, policy.rules.rights_of(ALL_CERTIFICATES))
+            }
             Role::User(name) => {
-                check_user_name(name.strip_prefix(KEYSPACE_USER_PREFIX).unwrap_or(name))
+                let of_resource = name.strip_prefix(KEYSPACE_USER_PREFIX);
+                check_user_name(of_resource.unwrap_or(name))
                     .map_err(|reason| format!("common name of the certificate: {reason}"))?;
-                (name.as_str(), policy.rules.rights_of(name))
+                let rules = &policy.rules;
+                (
+                    name.as_str(),
+                    if of_resource.is_some() { rules.rights_of(name) } else { rules.rights_of_certificate(name) },
+                )
             }
         };
         Ok((subject.to_owned(), rights, *not_after_s))

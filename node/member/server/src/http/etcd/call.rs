@@ -1,13 +1,15 @@
 //! The context of one call: its keyspace, its rights and its deadline.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_access::{Can, Rights};
 use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{
-    self, Command, Failure, Header, KEYSPACE_LEVEL, Name, Output, Read, Request, Settings, View,
+    self, Command, Failure, Header, KEYSPACE_LEVEL, KeyRange, LeaseId, Name, Output, Read, Request, Settings, View,
 };
 use annulus_etcd::messages::ResponseHeader;
 use annulus_etcd::{Code, Format, Message, Status, parse_timeout, success_trailers};
@@ -15,12 +17,13 @@ use annulus_http::response::content;
 use annulus_http::server::MAX_STREAMS;
 use annulus_http::{Body, Problem, Response, Trailers};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use http::header::{HeaderMap, HeaderName};
 use tokio::time::{Instant, sleep};
 use twox_hash::XxHash3_64;
 
 use super::credentials::Credentials;
-use super::errors;
+use super::{errors, prefixes};
 use crate::http::admission::caller::KeyspaceAccess;
 use crate::http::admission::gate::Gate;
 use crate::http::protocol::deadline::time_left;
@@ -40,7 +43,7 @@ const LEADER_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for which a read that needs no leader waits for one.
 const OPTIONAL_LEADER_WAIT: Duration = Duration::from_secs(1);
 
-/// A call whose caller may read its keyspace.
+/// A call whose caller has a right in its keyspace.
 pub(super) struct Call<R> {
     pub(super) edge: Rc<Edge<R>>,
     pub(super) name: Name,
@@ -48,6 +51,8 @@ pub(super) struct Call<R> {
     pub(super) format: Format,
     credentials: Credentials,
     may_write: bool,
+    /// Set if the rights differ between keys.
+    prefixes: Option<Arc<Rights>>,
     creates: bool,
     pub(super) requires_leader: bool,
     deadline: Option<Instant>,
@@ -81,7 +86,8 @@ impl Drop for Place {
 
 impl<R> Clone for Call<R> {
     fn clone(&self) -> Self {
-        Self { edge: Rc::clone(&self.edge), name: self.name.clone(), credentials: self.credentials.clone(), ..*self }
+        let (credentials, prefixes) = (self.credentials.clone(), self.prefixes.clone());
+        Self { edge: Rc::clone(&self.edge), name: self.name.clone(), credentials, prefixes, ..*self }
     }
 }
 
@@ -95,7 +101,7 @@ impl<R: Router> Call<R> {
         headers: &HeaderMap,
     ) -> Result<Self, Status> {
         let convert = |problem| errors::of_problem(&edge.resources, &problem);
-        let KeyspaceAccess { name, may_write, creates } = keyspace;
+        let KeyspaceAccess { name, may_write, prefixes, creates } = keyspace;
         let timeout = headers.get(&GRPC_TIMEOUT).map(|value| parse_timeout(value.as_bytes())).transpose()?;
         let map = edge.map().map_err(convert)?;
         if map.level < KEYSPACE_LEVEL {
@@ -110,6 +116,7 @@ impl<R: Router> Call<R> {
             format,
             credentials,
             may_write,
+            prefixes,
             creates,
             requires_leader: has_leader.is_some_and(|value| value == "true"),
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
@@ -143,6 +150,10 @@ impl<R: Router> Call<R> {
         if matches!(request, Request::Write(..)) && !self.may_write {
             return Err(self.credentials.forbid(&self.edge.resources, "the subject may only read its keyspace"));
         }
+        if let Some(rights) = &self.prefixes {
+            let leases = prefixes::check(rights, &request).ok_or_else(|| self.forbid_key())?;
+            Box::pin(try_join_all(leases.into_iter().map(|lease| self.check_lease(rights, lease)))).await?;
+        }
         let copy =
             (self.creates || matches!(request, Request::Read(_, _, Consistency::Stale))).then(|| request.clone());
         let mut response = match request {
@@ -161,6 +172,32 @@ impl<R: Router> Call<R> {
             Box::pin(self.await_view(view)).await.map_err(|status| status.after_write())?;
         }
         Ok(response)
+    }
+
+    /// Checks that the caller may read all keys of a range.
+    pub(super) fn check_read(&self, range: &KeyRange) -> Result<(), Status> {
+        let is_allowed = self.prefixes.as_ref().is_none_or(|rights| prefixes::allows(rights, Can::Read, range));
+        if is_allowed { Ok(()) } else { Err(self.forbid_key()) }
+    }
+
+    /// Checks that the caller may write the keys that are attached to a lease.
+    async fn check_lease(&self, rights: &Rights, lease: LeaseId) -> Result<(), Status> {
+        let mut keys_from = Some(Bytes::new());
+        while keys_from.is_some() {
+            let request = Request::Read(self.name.clone(), Read::Lease { lease, keys_from }, Consistency::Linearizable);
+            keys_from = match self.send(request, self.timeout()).await?.result {
+                Ok(Output::Lease { keys, next, .. }) if keys.iter().all(|key| rights.allows(Can::Write, key)) => next,
+                Ok(_) => return Err(self.forbid_key()),
+                Err(Failure::LeaseNotFound) => None,
+                Err(failure) => return Err(failure.into()),
+            };
+        }
+        Ok(())
+    }
+
+    fn forbid_key(&self) -> Status {
+        self.credentials
+            .forbid(&self.edge.resources, "the subject lacks the right for a key of the request or of its lease")
     }
 
     pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<(Header, Output), Status> {
@@ -263,13 +300,13 @@ impl<R: Router> Call<R> {
         Ok(success(self.format, held.into()))
     }
 
-    /// Checks that the credentials are still valid for this keyspace, and still allow writes if they did.
+    /// Checks that the credentials are still valid for this keyspace, and have lost no right.
     pub(super) fn check_access(&self) -> Result<(), Status> {
         let access = self.credentials.current_keyspace(&self.edge.resources)?;
         if access.name != self.name {
             return Err(self.credentials.forbid(&self.edge.resources, "the subject now has another keyspace"));
         }
-        if self.may_write && !access.may_write {
+        if (self.may_write && !access.may_write) || (access.prefixes.is_some() && access.prefixes != self.prefixes) {
             return Err(Status::new(Code::Unavailable, "the rights of the subject have changed; start the call again"));
         }
         Ok(())

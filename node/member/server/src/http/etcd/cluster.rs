@@ -30,15 +30,14 @@ pub(super) fn version() -> Response {
     json(format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"{MINOR_VERSION}","storage":"{MINOR_VERSION}"}}"#).into())
 }
 
-/// Returns the password as the token, so that every member accepts it.
-pub(super) fn authenticate<R: Router>(
+/// Returns a token that every member accepts.
+pub(super) async fn authenticate<R: Router>(
     edge: &Edge<R>,
     credentials: &Credentials,
     format: Format,
     request: AuthenticateRequest,
 ) -> Result<Response, Status> {
-    let token = request.password.trim().to_owned();
-    credentials.check_password(&edge.resources, &token)?;
+    let token = credentials.log_in(&edge.resources, &request.name, &request.password).await?;
     let response = AuthenticateResponse { header: Some(ResponseHeader::default()), token };
     Ok(success(format, format.single(&response).into()))
 }

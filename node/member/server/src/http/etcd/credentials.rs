@@ -20,7 +20,7 @@ use crate::http::state::edge::Edge;
 use crate::http::state::port::Port;
 use crate::http::state::resources::Resources;
 use crate::router::Router;
-use crate::security::InEffect;
+use crate::security::{InEffect, logins};
 
 static TOKEN: HeaderName = HeaderName::from_static("token");
 const BEARER: &[u8] = b"bearer ";
@@ -82,8 +82,8 @@ impl Credentials {
         self.keyspace(&policy, &caller).ok().map(|access| access.name)
     }
 
-    /// Checks the password of `Authenticate`, which is a token.
-    pub(super) fn check_password(&self, resources: &Resources, password: &str) -> Result<(), Status> {
+    /// Returns the token for `Authenticate`. The password is a token itself, or the password of the user.
+    pub(super) async fn log_in(&self, resources: &Resources, user: &str, password: &str) -> Result<String, Status> {
         let policy = resources.security.in_effect();
         // After `AUTH_NOT_ENABLED`, clients continue without a token. A subject with its own keyspace would then write to `default`.
         if policy.has_keyspace_rules && !self.gate.is_tls() {
@@ -93,8 +93,20 @@ impl Credentials {
         if policy.clients == Clients::Open && !(self.gate.is_tls() && policy.version() > 0) {
             return Err(Status::AUTH_NOT_ENABLED);
         }
-        let credentials = Self { authorization: [BEARER, password.as_bytes()].concat().into(), ..self.clone() };
-        credentials.caller(resources).map(drop).map_err(|_| Status::WRONG_PASSWORD)
+        let token = password.trim();
+        let Err(rejected) = self.gate.identify_strictly(&policy, &[BEARER, token.as_bytes()].concat()) else {
+            return Ok(token.to_owned());
+        };
+        if self.gate.is_tls() {
+            let address = self.source.map(|source| source.ip());
+            match resources.security.logins.log_in(&policy.users, address, user, password).await {
+                Ok(token) => return Ok(token),
+                Err(error @ logins::Error::Busy) => return Err(Status::busy(&error.to_string())),
+                Err(logins::Error::Wrong) => {}
+            }
+        }
+        self.reject(resources, rejected);
+        Err(Status::WRONG_PASSWORD)
     }
 
     /// Returns the error for a caller that lacks a right.

@@ -1,7 +1,7 @@
 //! The Lease service. An unknown lease is an error only for a revoke.
 
 use annulus_core::partition::Consistency::Linearizable;
-use annulus_core::partition::keyspace::{Command, Failure, Output, Read, Request};
+use annulus_core::partition::keyspace::{Command, Failure, KeyRange, Output, Read, Request};
 use annulus_etcd::Status;
 use annulus_etcd::messages::{
     HeaderResponse, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
@@ -94,6 +94,7 @@ pub(super) async fn time_to_live<R: Router>(call: &Call<R>, requests: &mut Reque
         let Output::Lease { ttl_ms, remaining_ms, keys, next } = response.result? else {
             return Err(Status::UNEXPECTED_OUTPUT);
         };
+        keys.iter().try_for_each(|key| call.check_read(&KeyRange::single(key.clone())))?;
         requests.reserve(keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum())?;
         all.extend(keys);
         if next.is_none() {

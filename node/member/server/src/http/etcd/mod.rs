@@ -21,6 +21,7 @@ mod errors;
 mod health;
 mod kv;
 mod lease;
+mod prefixes;
 mod reader;
 mod requests;
 mod responses;

@@ -137,7 +137,7 @@ impl<R: Router> Received<'_, R> {
         }
         let mut requests = self.requests(SMALL_BODY_BYTES).await?;
         if method == Method::Authenticate {
-            return cluster::authenticate(edge, &credentials, format, requests.only().await?);
+            return cluster::authenticate(edge, &credentials, format, requests.only().await?).await;
         }
         if method == Method::Alarm {
             return cluster::no_alarms(format, &requests.only().await?);

@@ -232,6 +232,7 @@ impl Encoder {
             Rejection::NegativeRevision => Status::COMPACTED.to_string(),
             Rejection::EmptyRange => "mvcc: watcher range is empty".into(),
             Rejection::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream".into(),
+            Rejection::Forbidden => format!("rpc error: code = PermissionDenied desc = {}", Status::PERMISSION_DENIED),
             Rejection::TooManyWatches => format!(
                 "the limit is {} watches for one member; use another member, or give the members more memory",
                 self.max_watches

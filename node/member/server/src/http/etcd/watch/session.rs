@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_core::keyspace_watch::{self, Create, Next, Request};
+use annulus_core::keyspace_watch::{self, Create, Next, Rejection, Request};
 use annulus_etcd::messages::{NO_DELETE, NO_PUT, WatchCreateRequest, WatchRequest};
 use annulus_etcd::{Status, key_range};
 use annulus_http::{Reservation, Response};
@@ -97,13 +97,16 @@ impl<R: Router> Session<R> {
     }
 
     fn admit(&mut self, create: Create) -> Request {
+        if self.subscription.call.check_read(&create.range).is_err() {
+            return Request::Reject(Rejection::Forbidden);
+        }
         let fits = if let Some(places) = &mut self.places {
             places.grow(create.places())
         } else {
             self.places = self.subscription.call.edge.resources.watches.open.take(create.places());
             self.places.is_some()
         };
-        if fits { Request::Create(create) } else { Request::CreateBeyondLimit }
+        if fits { Request::Create(create) } else { Request::Reject(Rejection::TooManyWatches) }
     }
 
     /// Encodes responses until the part is full, or the stream needs another action.
