@@ -255,11 +255,19 @@ pub struct KeyspaceLimits {
     /// Maximum sum of their quotas. Default: 4Gi.
     #[schemars(schema_with = "schema::size")]
     pub quota: String,
+    /// Highest maxRequestSize of a keyspace. Default: 1536Ki.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::size")]
+    pub max_request_size: Option<String>,
+    /// Highest maxTxnOps of a keyspace. Default: 128. Range: 128 to 10000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 128, max = 10000))]
+    pub max_txn_ops: Option<u16>,
 }
 
 impl Default for KeyspaceLimits {
     fn default() -> Self {
-        Self { count: 8, quota: "4Gi".to_owned() }
+        Self { count: 8, quota: "4Gi".to_owned(), max_request_size: None, max_txn_ops: None }
     }
 }
 

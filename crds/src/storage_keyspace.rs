@@ -50,7 +50,7 @@ pub struct StorageKeyspaceSpec {
     #[schemars(length(max = 104), pattern(r"^[a-z]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?$"))]
     pub cluster: String,
     /// Limit on the size of the current keys and values. A quota below that size deletes no keys. Default: 1Gi. Range: 1Mi to
-    /// 8Gi.
+    /// 64Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub quota: Option<String>,
@@ -58,6 +58,14 @@ pub struct StorageKeyspaceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::duration")]
     pub history: Option<String>,
+    /// Limit on the size of a request, like --max-request-bytes of etcd. Default: 1536Ki. Range: 1536Ki to 32Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::size")]
+    pub max_request_size: Option<String>,
+    /// Limit on the operations of a transaction, like --max-txn-ops of etcd. Default: 128. Range: 128 to 10000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 128, max = 10000))]
+    pub max_txn_ops: Option<u16>,
     /// ServiceAccounts of this namespace whose pods can use the keyspace through a sidecar. An empty list allows none. Default:
     /// all. Example: ["patroni"].
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -6,7 +6,7 @@ use annulus_api::problem::Kind;
 use annulus_client::Error;
 use annulus_client::admin::Admin;
 use annulus_client::backup::LoadMode;
-use annulus_client::keyspaces::{Keyspace, List};
+use annulus_client::keyspaces::{self, Keyspace, List};
 use annulus_command::connect::Connect;
 use annulus_command::exit::Failure;
 use annulus_command::keyspaces::{Action, Keyspaces, Store, outcome_unknown, unsupported};
@@ -49,8 +49,13 @@ impl Target for Members {
         mode: LoadMode,
         settings: Settings,
     ) -> Result<(u64, u64), Failure> {
-        let history = Duration::from_millis(settings.history_ms);
-        let load = self.0.begin_keyspace_load(name.as_str(), restore, mode, settings.quota_bytes, history).await;
+        let Settings { quota_bytes, history_ms, requests } = settings;
+        let settings = keyspaces::Settings::default()
+            .quota_bytes(quota_bytes)
+            .history(Duration::from_millis(history_ms))
+            .max_request_bytes(requests.bytes)
+            .max_txn_ops(requests.operations);
+        let load = self.0.begin_keyspace_load_with(name.as_str(), restore, mode, settings).await;
         load.map(|load| (load.id, load.step)).map_err(failure)
     }
 

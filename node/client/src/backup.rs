@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::admin::{Admin, read};
 use crate::error::{Error, Result, invalid};
+use crate::keyspaces;
 use crate::options::millis;
 use crate::request::json;
 use crate::verdict::Safety;
@@ -321,6 +322,18 @@ impl Admin {
         quota_bytes: u64,
         history: Duration,
     ) -> Result<KeyspaceLoad> {
+        let settings = keyspaces::Settings::default().quota_bytes(quota_bytes).history(history);
+        self.begin_keyspace_load_with(name, restore, mode, settings).await
+    }
+
+    /// Like [`Admin::begin_keyspace_load`], with all settings of the keyspace.
+    pub async fn begin_keyspace_load_with(
+        &self,
+        name: &str,
+        restore: u64,
+        mode: LoadMode,
+        settings: keyspaces::Settings,
+    ) -> Result<KeyspaceLoad> {
         let mode = match mode {
             LoadMode::New => api::LoadMode::New,
             LoadMode::Replace => api::LoadMode::Replace,
@@ -328,7 +341,7 @@ impl Admin {
             LoadMode::Import => api::LoadMode::Import,
             LoadMode::ImportReplace => api::LoadMode::ImportReplace,
         };
-        let body = json(&api::KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms: millis(history) });
+        let body = json(&api::KeyspaceLoadBegin::new(restore, mode, settings.or_defaults()));
         self.repeat(Method::PUT, &load_path(name)?, body).await.map(KeyspaceLoad::from_body)
     }
 

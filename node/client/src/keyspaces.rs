@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use annulus_api::keyspace as api;
 use annulus_api::route::Route;
-use annulus_types::keyspace::Name;
+use annulus_types::keyspace::{self, Name};
 use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,12 @@ pub struct Keyspace {
     pub quota_bytes: u64,
     /// Age at which revisions are compacted.
     pub history_ms: u64,
+    /// Limit on the size of a request of the KV service.
+    #[serde(default = "api::default_request_bytes")]
+    pub max_request_bytes: u64,
+    /// Limit on the comparisons of a transaction, and on the operations in each branch.
+    #[serde(default = "api::default_txn_ops")]
+    pub max_txn_ops: u64,
 }
 
 /// The keyspaces of a store.
@@ -57,7 +63,7 @@ pub struct List {
 pub struct Settings(api::KeyspaceSettings);
 
 impl Settings {
-    /// Limits the size of the current keys and leases, from 1 MiB to 8 GiB. The default is 2 GiB.
+    /// Limits the size of the current keys and leases, from 1 MiB to 64 GiB. The default is 2 GiB.
     pub fn quota_bytes(mut self, bytes: u64) -> Self {
         self.0.quota_bytes = Some(bytes);
         self
@@ -67,6 +73,28 @@ impl Settings {
     pub fn history(mut self, age: Duration) -> Self {
         self.0.history_ms = Some(age.as_millis().try_into().unwrap_or(u64::MAX));
         self
+    }
+
+    /// Limits the size of a request of the KV service, from 1.5 MiB, the default, to 32 MiB.
+    pub fn max_request_bytes(mut self, bytes: u64) -> Self {
+        self.0.max_request_bytes = Some(bytes);
+        self
+    }
+
+    /// Limits the comparisons of a transaction, and the operations in each branch, from 128, the default, to 10,000.
+    pub fn max_txn_ops(mut self, count: u64) -> Self {
+        self.0.max_txn_ops = Some(count);
+        self
+    }
+
+    /// Returns the settings of a new keyspace.
+    pub(crate) fn or_defaults(self) -> keyspace::Settings {
+        let (Self(given), defaults) = (self, keyspace::Settings::default());
+        keyspace::Settings {
+            quota_bytes: given.quota_bytes.unwrap_or(defaults.quota_bytes),
+            history_ms: given.history_ms.unwrap_or(defaults.history_ms),
+            requests: defaults.requests.with(given.max_request_bytes, given.max_txn_ops),
+        }
     }
 }
 
@@ -84,6 +112,8 @@ impl Keyspace {
             history_bytes: body.history_bytes,
             quota_bytes: body.quota_bytes,
             history_ms: body.history_ms,
+            max_request_bytes: body.max_request_bytes,
+            max_txn_ops: body.max_txn_ops,
         }
     }
 }

@@ -7,7 +7,7 @@ use annulus_crds::security::KeyspaceLimits;
 use annulus_crds::storage_keyspace::{DEFAULT_HISTORY, DEFAULT_QUOTA, MAX_NAME_BYTES};
 use annulus_crds::{StorageCluster, StorageKeyspace};
 use annulus_files::units::{self, write_size};
-use annulus_types::keyspace::{HISTORY_MS, QUOTA_BYTES, Settings};
+use annulus_types::keyspace::{HISTORY_MS, QUOTA_BYTES, REQUEST_BYTES, RequestLimits, Settings, TXN_OPERATIONS};
 use kube::ResourceExt;
 
 use crate::backups::report::Cause;
@@ -42,11 +42,42 @@ pub(super) fn settings(store: &StorageCluster, resource: &StorageKeyspace) -> Re
     Ok(Settings {
         quota_bytes: quota_bytes
             .filter(|it| QUOTA_BYTES.contains(it))
-            .ok_or_else(|| invalid("spec.quota must be from 1Mi to 8Gi"))?,
+            .ok_or_else(|| invalid("spec.quota must be from 1Mi to 64Gi"))?,
         history_ms: history_ms
             .filter(|it| HISTORY_MS.contains(it))
             .ok_or_else(|| invalid("spec.history must be from 10s to 3650d"))?,
+        requests: request_limits(resource.spec.max_request_size.as_deref(), resource.spec.max_txn_ops)
+            .filter(|it| REQUEST_BYTES.contains(&it.bytes) && TXN_OPERATIONS.contains(&it.operations))
+            .ok_or_else(|| {
+                invalid("spec.maxRequestSize must be from 1536Ki to 32Mi, and spec.maxTxnOps from 128 to 10000")
+            })?,
     })
+}
+
+fn request_limits(size: Option<&str>, operations: Option<u16>) -> Option<RequestLimits> {
+    Some(RequestLimits::DEFAULT.with(size.map(units::size).transpose().ok()?, operations.map(u64::from)))
+}
+
+/// Returns the limits of a namespace. The store's own namespace has none, unless it is listed.
+fn of_namespace(store: &StorageCluster, namespace: &String) -> Option<KeyspaceLimits> {
+    let listed = (store.namespace().as_ref() != Some(namespace)).then(KeyspaceLimits::default);
+    store.spec.access.keyspaces.get(namespace).cloned().or(listed)
+}
+
+/// Lowers limits on requests to the ceilings of the resource's namespace. Returns the reason if that has changed them.
+pub(super) fn cap(store: &StorageCluster, resource: &StorageKeyspace, requests: &mut RequestLimits) -> Option<Cause> {
+    let (namespace, wanted) = (resource.namespace().unwrap_or_default(), *requests);
+    let limits = of_namespace(store, &namespace)?;
+    let most = request_limits(limits.max_request_size.as_deref(), limits.max_txn_ops).unwrap_or(RequestLimits::DEFAULT);
+    requests.bytes = wanted.bytes.min(most.bytes.max(*REQUEST_BYTES.start()));
+    requests.operations = wanted.operations.min(most.operations.max(*TXN_OPERATIONS.start()));
+    let message = format!(
+        "the keyspace has maxRequestSize {} and maxTxnOps {}, because namespace {namespace} can't have more. Lower the spec, or ask the \
+         store's owner to change spec.access.keyspaces",
+        write_size(requests.bytes),
+        requests.operations
+    );
+    (*requests != wanted).then(|| Cause::new("BeyondLimits", message))
 }
 
 impl Quotas {
@@ -71,8 +102,7 @@ impl Quotas {
             return Ok(());
         }
         let (name, namespace) = (name_in_store(resource), resource.namespace().unwrap_or_default());
-        let listed = (store.namespace().as_ref() != Some(&namespace)).then(KeyspaceLimits::default);
-        if let Some(limits) = store.spec.access.keyspaces.get(&namespace).cloned().or(listed) {
+        if let Some(limits) = of_namespace(store, &namespace) {
             let prefix = format!("{namespace}.");
             let own = self.0.iter().filter_map(|(other, room)| {
                 Some((other.strip_prefix(&prefix).filter(|_| *other != name)?, room.counted_bytes))

@@ -192,7 +192,7 @@ impl Round<'_> {
         let Some(cluster) = self.cluster.clone() else { return self.store.clone().map(drop).map_err(Stop::Wait) };
         let deletes_data = resource.spec.deletion_policy == DeletionPolicy::Delete && is_admitted(&cluster, resource);
         self.set_finalizer(resource, DATA_FINALIZER, deletes_data).await?;
-        let wanted = match limits::settings(&cluster, resource) {
+        let mut wanted = match limits::settings(&cluster, resource) {
             Ok(settings) => settings,
             Err(cause) => {
                 finding.accepted = Some(Err(cause));
@@ -205,6 +205,7 @@ impl Round<'_> {
             return Err(Stop::Wait(Cause::new("StoreUnreachable", "some partitions of the store do not respond")));
         }
         let accepted = finding.accepted.insert(self.quotas.reserve(&cluster, resource, wanted.quota_bytes));
+        let excess = limits::cap(&cluster, resource, &mut wanted.requests);
         let settings = match (accepted, &finding.keyspace) {
             (Ok(()), _) => wanted,
             (Err(_), Some(found)) => Settings { quota_bytes: found.quota_bytes, ..wanted },
@@ -228,6 +229,17 @@ impl Round<'_> {
             }
         }
         finding.is_bound = true;
+        if let (Some(cause), Some(Ok(()))) = (excess, &finding.accepted) {
+            finding.accepted = Some(Err(cause));
+        }
+        // A separate request, so that a store without the release or the memory for these limits still has the keyspace.
+        let differs = |found: &Keyspace| {
+            (found.max_request_bytes, found.max_txn_ops) != (settings.requests.bytes, settings.requests.operations)
+        };
+        if !restore::is_unfinished(resource) && finding.keyspace.as_ref().is_some_and(differs) {
+            self.check_current(&store, resource).await?;
+            finding.keyspace = store.send(resource, KeyspaceAction::Limit(settings.requests)).await?;
+        }
         Ok(())
     }
 

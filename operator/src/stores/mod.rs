@@ -23,7 +23,7 @@ use annulus_client::node::{Bootstrap, Status};
 use annulus_client::{Client, ClusterId, Ring};
 use annulus_crds::storage_backup_schedule::Period;
 use annulus_tls::Connector;
-use annulus_types::keyspace::Settings;
+use annulus_types::keyspace::{RequestLimits, Settings};
 use futures_util::future::BoxFuture;
 
 /// Deadline of a request to the map leader, including the commit of a change.
@@ -111,8 +111,10 @@ fn without_keyspaces<'a, T>() -> BoxFuture<'a, Result<T, Error>> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyspaceAction {
     Get,
+    /// It sets only the quota and the history, like `Change`.
     Create(Settings),
     Change(Settings),
+    Limit(RequestLimits),
     Delete,
 }
 
@@ -296,6 +298,10 @@ impl Stores for Http {
                 KeyspaceAction::Get => admin.keyspace(&name).await,
                 KeyspaceAction::Create(settings) => admin.create_keyspace(&name, body(settings)).await,
                 KeyspaceAction::Change(settings) => admin.change_keyspace(&name, body(settings)).await,
+                KeyspaceAction::Limit(RequestLimits { bytes, operations }) => {
+                    let limits = keyspaces::Settings::default().max_request_bytes(bytes).max_txn_ops(operations);
+                    admin.change_keyspace(&name, limits).await
+                }
                 KeyspaceAction::Delete => admin.delete_keyspace(&name).await,
             }?)
         })

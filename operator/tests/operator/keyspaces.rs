@@ -133,7 +133,7 @@ async fn the_limits_of_a_namespace_include_retained_data() {
         status.message.starts_with("the keyspace keeps its quota of 1GiB")
             && scene.keyspace_of(&scene.files_of("b")).is_some()
     );
-    scene.change_keyspace("b", json!({"quota": "9Gi"}));
+    scene.change_keyspace("b", json!({"quota": "65Gi"}));
     scene.until_keyspace(TEAM, "b", "Rejected Invalid").await;
 
     scene.nodes.keyspaces().unavailable = vec![0];
@@ -146,6 +146,26 @@ async fn the_limits_of_a_namespace_include_retained_data() {
 }
 
 #[tokio::test]
+async fn the_limits_on_requests_follow_the_spec_up_to_the_ceilings_of_the_namespace() {
+    let mut scene = Scene::for_teams().await;
+    let limits = |scene: &Scene| {
+        let keyspace = scene.nodes.keyspaces().all["team.db"].clone();
+        (keyspace.max_request_bytes >> 10, keyspace.max_txn_ops)
+    };
+    scene.add_keyspace(TEAM, "db", json!({"maxRequestSize": "8Mi", "maxTxnOps": 500}));
+    scene.until_keyspace(TEAM, "db", "Rejected BeyondLimits").await;
+    assert_eq!(limits(&scene), (1536, 128));
+    scene.change(json!({"access": {"keyspaces": {TEAM: {"maxRequestSize": "10Mi", "maxTxnOps": 500}}}}));
+    scene.ready("db").await;
+    assert_eq!(limits(&scene), (8192, 500));
+    scene.change_keyspace("db", json!({"maxRequestSize": null, "maxTxnOps": 501}));
+    scene.until_keyspace(TEAM, "db", "Rejected BeyondLimits").await;
+    assert_eq!(limits(&scene), (1536, 500));
+    scene.change_keyspace("db", json!({"maxRequestSize": "1Mi"}));
+    scene.until_keyspace(TEAM, "db", "Rejected Invalid").await;
+}
+
+#[tokio::test]
 async fn a_lower_quota_frees_no_room_while_the_keys_remain() {
     let mut scene = Scene::for_teams().await;
     scene.add_keyspace(TEAM, "a", json!({"quota": "3Gi"}));
@@ -155,7 +175,7 @@ async fn a_lower_quota_frees_no_room_while_the_keys_remain() {
     scene.ready("a").await;
     scene.add_keyspace(TEAM, "b", json!({}));
     scene.until_keyspace(TEAM, "b", "Rejected BeyondLimits").await;
-    scene.change_keyspace("a", json!({"quota": "9Gi", "deletionPolicy": "Delete"}));
+    scene.change_keyspace("a", json!({"quota": "65Gi", "deletionPolicy": "Delete"}));
     scene.until_keyspace(TEAM, "a", "Rejected Invalid").await;
     scene.delete_keyspace("a").await;
     scene.ready("b").await;

@@ -40,6 +40,9 @@ impl Keyspaces {
         if let KeyspaceAction::Create(settings) | KeyspaceAction::Change(settings) = action {
             (keyspace.quota_bytes, keyspace.history_ms) = (settings.quota_bytes, settings.history_ms);
         }
+        if let KeyspaceAction::Limit(limits) = action {
+            (keyspace.max_request_bytes, keyspace.max_txn_ops) = (limits.bytes, limits.operations);
+        }
         Ok(keyspace.clone())
     }
 }

@@ -333,19 +333,19 @@ func TestImportOfASnapshotEqualsARestoredEtcd(t *testing.T) {
 	m := newMove(t)
 	m.fill(5000)
 	must(m.source.Compact(m.Context(), 60))
-	earlier := m.save()
+	// The next import continues this one, which has other keys and leases.
+	m.expect(1, "exceeds the quota", "--from", m.etcd.Addresses()[0], "--quota=2MiB")
 	must(m.source.Delete(m.Context(), "key/1", clientv3.WithPrefix()))
 	must(m.source.Revoke(m.Context(), must(m.source.Leases(m.Context())).Leases[0].ID))
 	must(m.source.Put(m.Context(), "key/10", "created again"))
 	must(m.source.Delete(m.Context(), "key/20"))
 	file := m.save()
-	m.expectSnapshot(file)
+	m.expect(0, "continuing an import", "--from-snapshot", file)
+	m.expectEqualSides()
 	m.expect(1, "is not empty", "--from-snapshot", file)
 
-	// The second import continues the first one, which has other keys and leases.
-	m.expect(1, "exceeds the quota", "--from-snapshot", earlier, "--replace", "--quota=2MiB")
 	data := m.restore(file, "--bump-revision=1000 --mark-compacted")
-	m.expect(0, "continuing an import", "--from-snapshot", file, "--replace")
+	m.expect(0, "equals the source", "--from-snapshot", file, "--replace")
 	m.expectEqualSides()
 	m.expectSnapshot(m.save())
 

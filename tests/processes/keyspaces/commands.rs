@@ -19,7 +19,9 @@ async fn keyspaces_are_created_changed_listed_and_deleted() {
     for (arguments, code, expected) in [
         ("create shop", 1, "#keyspace-exists"),
         ("create Shop", 2, "lower-case"),
-        ("create bank --quota 9GiB", 1, "from 1MiB to 8GiB"),
+        ("create bank --quota 65GiB", 1, "from 1MiB to 64GiB"),
+        ("create bank --max-request-bytes 33MiB", 1, "to 32MiB"),
+        ("create bank --max-txn-ops 127", 1, "from 128 to 10000"),
         ("change shop --history 1s", 1, "from 10s to 3650d"),
         ("change shop", 2, "--quota"),
         ("change bank --quota 1GiB", 1, "there is no keyspace `bank`"),

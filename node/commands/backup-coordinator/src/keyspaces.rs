@@ -6,6 +6,7 @@ use std::time::Duration;
 use annulus_backup::{Point, Repository, logical_bytes};
 use annulus_client::admin::Admin;
 use annulus_client::backup::{KeyspaceLoad, LoadMode};
+use annulus_client::keyspaces;
 use annulus_types::keyspace::{Name, Settings};
 use annulus_types::keyspace_record::{Origin, Summary};
 use annulus_types::record::Record;
@@ -50,9 +51,13 @@ impl<'a> Loads<'a> {
         keyspaces: impl IntoIterator<Item = Keyspace<'a>>,
     ) -> Result<Self, Error> {
         let begin = |keyspace: Keyspace<'a>| async move {
-            let Settings { quota_bytes, history_ms } = keyspace.summary.settings;
-            let (name, history) = (keyspace.into.as_str(), Duration::from_millis(history_ms));
-            let load = admin.begin_keyspace_load(name, restore, mode, quota_bytes, history).await;
+            let Settings { quota_bytes, history_ms, requests } = keyspace.summary.settings;
+            let settings = keyspaces::Settings::default()
+                .quota_bytes(quota_bytes)
+                .history(Duration::from_millis(history_ms))
+                .max_request_bytes(requests.bytes)
+                .max_txn_ops(requests.operations);
+            let load = admin.begin_keyspace_load_with(keyspace.into.as_str(), restore, mode, settings).await;
             load.map(|load| (keyspace.origin, (keyspace, load)))
         };
         Ok(Self { admin, loads: iter(keyspaces).map(begin).buffer_unordered(CONCURRENCY).try_collect().await? })

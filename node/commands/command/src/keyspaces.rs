@@ -45,8 +45,8 @@ enum Command<T: Args> {
     List(Common<T>),
     /// Create an empty keyspace
     Create(Configure<T>),
-    /// Change the quota or the history of a keyspace
-    #[command(group = ArgGroup::new("settings").args(["quota", "history"]).required(true).multiple(true))]
+    /// Change the quota, the history or the limits of a keyspace
+    #[command(group = ArgGroup::new("settings").args(["quota", "history", "max_request_bytes", "max_txn_ops"]).required(true).multiple(true))]
     Change(Configure<T>),
     /// Copy a running etcd or its snapshot into a keyspace, with its revisions, versions and leases
     #[command(
@@ -75,14 +75,27 @@ enum Command<T: Args> {
 struct Configure<T: Args> {
     /// Name of the keyspace
     name: Name,
-    /// Limit on the size of the keys and leases, from 1MiB to 8GiB; a new keyspace has 2GiB
+    /// Limit on the size of the keys and leases, from 1MiB to 64GiB; a new keyspace has 2GiB
     #[arg(long, value_parser = input::size, value_name = "SIZE")]
     quota: Option<u64>,
     /// Age at which revisions are compacted, from 10s to 3650d; a new keyspace has 1h
     #[arg(long, value_parser = input::duration, value_name = "DURATION")]
     history: Option<Duration>,
     #[command(flatten)]
+    requests: Requests,
+    #[command(flatten)]
     common: Common<T>,
+}
+
+/// The limits on requests, with the names of etcd's options.
+#[derive(Debug, Args)]
+pub struct Requests {
+    /// Limit on the size of a request, from 1.5MiB to 32MiB; a new keyspace has 1.5MiB
+    #[arg(long, value_parser = input::size, value_name = "SIZE")]
+    pub max_request_bytes: Option<u64>,
+    /// Limit on the operations of a transaction, from 128 to 10000; a new keyspace has 128
+    #[arg(long, value_name = "COUNT")]
+    pub max_txn_ops: Option<u64>,
 }
 
 /// Arguments of `keyspaces import`.
@@ -106,8 +119,10 @@ pub struct Import {
     /// Limit on the size of the keys and leases [default: the quota of the keyspace, or 2GiB]
     #[arg(long, value_parser = input::size, value_name = "SIZE")]
     pub quota: Option<u64>,
+    #[command(flatten)]
+    pub requests: Requests,
     /// Remove the copied keys of an interrupted import. The keyspace is not changed
-    #[arg(long, conflicts_with_all = ["follow", "replace", "quota"])]
+    #[arg(long, conflicts_with_all = ["follow", "replace", "quota", "max_request_bytes", "max_txn_ops"])]
     pub cancel: bool,
     /// Trust the CAs in this PEM file [default with https://: the system's root certificates]
     #[arg(long, value_name = "FILE", help_heading = SOURCE)]
@@ -203,6 +218,8 @@ impl<T: Args> Keyspaces<T> {
 impl<T: Args> Configure<T> {
     fn settings(&self) -> Settings {
         let settings = self.quota.into_iter().fold(Settings::default(), Settings::quota_bytes);
+        let settings = self.requests.max_request_bytes.into_iter().fold(settings, Settings::max_request_bytes);
+        let settings = self.requests.max_txn_ops.into_iter().fold(settings, Settings::max_txn_ops);
         self.history.into_iter().fold(settings, Settings::history)
     }
 }

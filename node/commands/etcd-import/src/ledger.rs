@@ -8,7 +8,7 @@ use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 /// Size that the quota counts for each key and lease, in addition to its content.
-const OVERHEAD_BYTES: u64 = 128;
+pub(crate) const OVERHEAD_BYTES: u64 = 128;
 
 #[derive(Default)]
 pub(crate) struct Ledger {

@@ -16,6 +16,7 @@
 mod ledger;
 mod load;
 mod mirror;
+mod needs;
 mod pager;
 mod progress;
 mod receiver;
@@ -44,6 +45,7 @@ use tokio::time::{Instant, sleep_until};
 pub use load::Target;
 use load::{Copied, Load};
 use mirror::Mirror;
+use needs::Needs;
 use progress::Progress;
 use roles::Rules;
 use source::Source;
@@ -52,6 +54,7 @@ use switch::SWITCH;
 /// Exit code after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 const CONTINUES: &str = "The store keeps the copied keys for a day, and the same command continues the import.";
+const RAISE: &str = "Pass these options, or change the keyspace or its StorageKeyspace.";
 /// Time without a put after which the clients of the source count as stopped.
 const QUIET: Duration = Duration::from_secs(2);
 const MAX_COMPARISONS: usize = 3;
@@ -94,12 +97,25 @@ pub async fn run(arguments: &Import, format: Format, target: &impl Target) -> Re
 async fn import_file(arguments: &Import, format: Format, target: &impl Target, path: &Path) -> Result<(), Failure> {
     let progress = Progress::new();
     // First, so that a damaged file changes nothing in the store.
-    let mut snapshot = snapshot::open(path, &progress).await?;
+    let (mut snapshot, needs) = snapshot::open(path, &progress).await?;
     if arguments.replace && snapshot.key_count() == 0 {
         return Err(empty_source("--from-snapshot"));
     }
+    let settings = load::settings(target, arguments, None).await?;
+    match needs.options(settings) {
+        // The keys fit without a higher limit on operations.
+        Some(options) if (Needs { operations: 0, ..needs }).options(settings).is_some() => {
+            return Err(Failure::Refused(format!(
+                "the source exceeds the quota or the limit on requests. It needs at least: {options}\n  {RAISE} Nothing was changed."
+            )));
+        }
+        Some(options) => {
+            progress.notice(&format!("warning: the clients of the source need at least: {options}\n  {RAISE}"))
+        }
+        None => {}
+    }
     let rules = show_rules(arguments, &progress, snapshot.users_and_roles());
-    let load = Load::begin(target, arguments, &progress).await?;
+    let load = Load::begin(target, arguments, settings, &progress).await?;
     let copied = snapshot::copy(snapshot, path, load, &progress).await.map_err(with_continuation)?;
     drop(progress);
     print(arguments, format, &copied, None, &rules)
@@ -117,12 +133,18 @@ async fn import(
     if arguments.replace && source.is_empty().await? {
         return Err(empty_source("--from"));
     }
+    let settings = load::settings(target, arguments, None).await?;
+    if let Some(options) = source.needs().await.options(settings) {
+        progress.notice(&format!(
+            "warning: the source is larger or has higher limits, so it may need: {options}\n  {RAISE}"
+        ));
+    }
     let rules = match source.users_and_roles().await {
         // The source is a keyspace.
         Err(CallFailure::Status(status)) if status.code == Code::Unimplemented => Rules::default(),
         found => show_rules(arguments, &progress, found),
     };
-    let load = Load::begin(target, arguments, &progress).await?;
+    let load = Load::begin(target, arguments, settings, &progress).await?;
     let copying = async { copy(Mirror::start(&source, load, &progress).await?, arguments, &progress, switched).await };
     let (copied, has_seen_put) = copying.await.map_err(with_continuation)?;
     // A short import could end between two writes of a forgotten client.

@@ -7,7 +7,7 @@ use annulus_command::exit::Failure;
 use annulus_command::keyspaces::{Import, Store};
 use annulus_command::{output, troubleshooting};
 use annulus_files::units::write_size;
-use annulus_types::keyspace::{MAX_KEY_BYTES, MAX_REQUEST_BYTES, Name, Settings};
+use annulus_types::keyspace::{MAX_KEY_BYTES, Name, RequestLimits, Settings};
 use annulus_types::keyspace_record::{Entry, Origin, Row};
 use annulus_types::record::{LIST_BYTES, Record};
 use annulus_types::tally::Tally;
@@ -84,8 +84,13 @@ pub(crate) async fn cancel(target: &impl Target, name: &Name) -> Result<bool, Fa
 
 impl<'a, T: Target> Load<'a, T> {
     /// Starts the load, or reads the rows of an unfinished one.
-    pub(crate) async fn begin(target: &'a T, arguments: &'a Import, progress: &'a Progress) -> Result<Self, Failure> {
-        let (name, settings) = (arguments.name.clone(), settings(target, arguments, None).await?);
+    pub(crate) async fn begin(
+        target: &'a T,
+        arguments: &'a Import,
+        settings: Settings,
+        progress: &'a Progress,
+    ) -> Result<Self, Failure> {
+        let name = arguments.name.clone();
         let (id, step) = target.begin(&name, RESTORE_ID, mode(arguments), settings).await?;
         let mut load = Self {
             target,
@@ -120,7 +125,10 @@ impl<'a, T: Target> Load<'a, T> {
 
     /// Writes a row or a deletion, if the load differs from it. Returns whether it does.
     pub(crate) async fn apply(&mut self, row: Row) -> Result<bool, Failure> {
-        check_size(&row)?;
+        if check_size(&row, self.settings).is_err() {
+            self.check().await?;
+            check_size(&row, self.settings)?;
+        }
         let before = self.ledger.bytes();
         if !self.ledger.apply(&row) {
             return Ok(false);
@@ -199,7 +207,11 @@ fn mode(arguments: &Import) -> LoadMode {
 }
 
 /// Returns the settings of the imported keyspace, and checks that it may be replaced. `known` are those of the running import.
-async fn settings(target: &impl Target, arguments: &Import, known: Option<Settings>) -> Result<Settings, Failure> {
+pub(crate) async fn settings(
+    target: &impl Target,
+    arguments: &Import,
+    known: Option<Settings>,
+) -> Result<Settings, Failure> {
     let (list, name) = (target.list().await?, &arguments.name);
     let settings = match list.keyspaces.iter().find(|keyspace| keyspace.name == name.as_str()) {
         Some(found) if found.bytes > 0 && !arguments.replace => {
@@ -210,22 +222,27 @@ async fn settings(target: &impl Target, arguments: &Import, known: Option<Settin
                 found.leases
             )));
         }
-        Some(found) => Settings { quota_bytes: found.quota_bytes, history_ms: found.history_ms },
+        Some(found) => {
+            let requests = RequestLimits { bytes: found.max_request_bytes, operations: found.max_txn_ops };
+            Settings { quota_bytes: found.quota_bytes, history_ms: found.history_ms, requests }
+        }
         None if list.unavailable.is_empty() || known.is_some() => known.unwrap_or_default(),
         None => {
             let reason = "some partitions do not respond, so the keyspace may exist. Nothing was changed.";
             return Err(Failure::Unavailable(reason.to_owned()).see(troubleshooting::NO_LEADER));
         }
     };
-    Ok(Settings { quota_bytes: arguments.quota.unwrap_or(settings.quota_bytes), ..settings })
+    let requests = settings.requests.with(arguments.requests.max_request_bytes, arguments.requests.max_txn_ops);
+    Ok(Settings { quota_bytes: arguments.quota.unwrap_or(settings.quota_bytes), requests, ..settings })
 }
 
-fn check_size(row: &Row) -> Result<(), Failure> {
+fn check_size(row: &Row, settings: Settings) -> Result<(), Failure> {
+    let limit = settings.requests.bytes;
     match row {
-        Row::Key { key, state: Some(_) } if key.len() > MAX_KEY_BYTES || row.bytes() > MAX_REQUEST_BYTES => {
+        Row::Key { key, state: Some(_) } if key.len() > MAX_KEY_BYTES || row.bytes() as u64 > limit => {
             Err(Failure::Refused(format!(
                 "the key that starts with `{}` has {} bytes, and {} with its value. The limits are {MAX_KEY_BYTES} and \
-                 {MAX_REQUEST_BYTES}. Delete or shorten it in the source. The same command then continues the import",
+                 {limit}. Raise the second with --max-request-bytes, or shorten the key in the source. The import then continues",
                 output::name(&key[..key.len().min(200)]),
                 key.len(),
                 row.bytes()

@@ -57,7 +57,7 @@ impl<'a, T: Target> Mirror<'a, T> {
             progress,
             watch,
             revision,
-            pager: Pager::new(),
+            pager: Pager::new(source.request_bytes.get()),
             last_put_at,
             has_seen_put: false,
             compared_at: None,
@@ -140,7 +140,8 @@ impl<'a, T: Target> Mirror<'a, T> {
         self.progress.notice(&format!("{cause}; reading all keys again, and copying those that differ"));
         self.revision = self.source.revision().await?;
         self.watch = self.source.watch(self.revision + 1).await?;
-        (self.pager, self.compared_at, self.last_put_at) = (Pager::new(), None, Instant::now());
+        (self.pager, self.compared_at, self.last_put_at) =
+            (Pager::new(self.source.request_bytes.get()), None, Instant::now());
         Ok(())
     }
 

@@ -11,7 +11,6 @@
 //! byte when all its keys are read.
 
 use annulus_etcd::messages::RangeResponse;
-use annulus_types::keyspace::MAX_REQUEST_BYTES;
 use bytes::Bytes;
 
 use crate::ledger::Ledger;
@@ -20,8 +19,6 @@ use crate::ledger::Ledger;
 const PAGE_BYTES: u64 = 4 << 20;
 /// Size of a page whose keys all have the largest value.
 const MAX_PAGE_BYTES: usize = 48 << 20;
-/// Limit on the keys of a page whose sizes are unknown.
-const MAX_UNKNOWN_KEYS: usize = MAX_PAGE_BYTES.div_ceil(MAX_REQUEST_BYTES);
 const MAX_PAGE_KEYS: usize = 4096;
 /// Number of keys in a range above which the next range is narrower.
 const MAX_COUNTED_KEYS: i64 = 1024;
@@ -42,14 +39,23 @@ pub(crate) struct Pager {
     /// The cursor starts with it.
     prefix: Vec<u8>,
     page_keys: usize,
+    /// Limit on the keys of a page whose sizes are unknown.
+    max_unknown_keys: usize,
     /// Whether the ledger has all keys of the source, with their sizes.
     knows_sizes: bool,
 }
 
 impl Pager {
-    /// Starts a pass over keys of unknown sizes.
-    pub(crate) fn new() -> Self {
-        Self { cursor: Some(ALL), prefix: Vec::new(), page_keys: MAX_UNKNOWN_KEYS, knows_sizes: false }
+    /// Starts a pass over keys of unknown sizes, in a source with this limit on its requests.
+    pub(crate) fn new(request_bytes: usize) -> Self {
+        let max_unknown_keys = (MAX_PAGE_BYTES / request_bytes).max(1);
+        Self {
+            cursor: Some(ALL),
+            prefix: Vec::new(),
+            page_keys: max_unknown_keys,
+            max_unknown_keys,
+            knows_sizes: false,
+        }
     }
 
     /// Starts another pass.
@@ -66,7 +72,11 @@ impl Pager {
     pub(crate) fn next(&self, ledger: &Ledger) -> Option<PageRequest> {
         let from = self.cursor.clone()?;
         if !self.knows_sizes {
-            return Some(PageRequest { from, end: end_of(&self.prefix), limit: self.page_keys.min(MAX_UNKNOWN_KEYS) });
+            return Some(PageRequest {
+                from,
+                end: end_of(&self.prefix),
+                limit: self.page_keys.min(self.max_unknown_keys),
+            });
         }
         let (mut limit, mut bytes, mut end) = (0, 0, None);
         for (key, size) in ledger.sizes_from(&from) {
@@ -111,6 +121,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use annulus_etcd::messages::KeyValue;
+    use annulus_types::keyspace::MAX_REQUEST_BYTES;
     use annulus_types::keyspace_record::{KeyState, Row};
     use proptest::collection::{btree_set, vec};
     use proptest::prelude::*;
@@ -127,7 +138,8 @@ mod tests {
 
     /// Reads sorted keys with the sizes of their values twice. Checks that each pass reads each key once.
     fn passes(source: &[(Bytes, usize)]) -> [Cost; 2] {
-        let (mut pager, mut ledger, zeros) = (Pager::new(), Ledger::default(), Bytes::from(vec![0; MAX_REQUEST_BYTES]));
+        let (mut pager, mut ledger, zeros) =
+            (Pager::new(MAX_REQUEST_BYTES), Ledger::default(), Bytes::from(vec![0; MAX_REQUEST_BYTES]));
         [(); 2].map(|()| {
             let (mut cost, mut read) = (Cost::default(), 0);
             pager.rewind();

@@ -13,13 +13,15 @@ use indicatif::BinaryBytes;
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 
+use crate::ledger::OVERHEAD_BYTES;
 use crate::load::{Copied, Load, MIN_TTL_S, Target};
+use crate::needs::Needs;
 use crate::progress::Progress;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Opens a file, and checks all of it.
-pub(crate) async fn open(path: &Path, progress: &Progress) -> Result<Snapshot<File>, Failure> {
+/// Opens a file, checks all of it, and measures its keys.
+pub(crate) async fn open(path: &Path, progress: &Progress) -> Result<(Snapshot<File>, Needs), Failure> {
     // Opening a named pipe would wait for its writer.
     if !fs::metadata(path).map_err(|error| explain(path, error.into()))?.is_file() {
         let reason = "is not a regular file. Pass the file of `etcdctl snapshot save`, or member/snap/db";
@@ -29,15 +31,29 @@ pub(crate) async fn open(path: &Path, progress: &Progress) -> Result<Snapshot<Fi
     progress.show("checking", &path.display().to_string());
     let (sender, receiver) = oneshot::channel();
     // A thread of the runtime would delay the exit after Ctrl-C.
-    thread::spawn(move || drop(sender.send(Snapshot::open(file))));
-    let snapshot = receiver.await.expect("the thread sends a result").map_err(|error| explain(path, error))?;
+    thread::spawn(move || drop(sender.send(Snapshot::open(file).and_then(measure))));
+    let (snapshot, needs) = receiver.await.expect("the thread sends a result").map_err(|error| explain(path, error))?;
     if !snapshot.has_checksum() {
         progress.notice(
             "warning: the file has no checksum, so damage within a key or a value is not detected. The files of `etcdctl \
              snapshot save` have one",
         );
     }
-    Ok(snapshot)
+    Ok((snapshot, needs))
+}
+
+/// The file does not have the settings of its etcd, so the largest key and the largest revision stand for them.
+fn measure(mut snapshot: Snapshot<File>) -> Result<(Snapshot<File>, Needs), Error> {
+    let mut needs = Needs { quota_bytes: snapshot.lease_ttls_s().len() as u64 * OVERHEAD_BYTES, ..Needs::default() };
+    let (mut revision, mut puts) = (0, 0);
+    for item in snapshot.keys() {
+        let KeyValue { key, value, mod_revision, .. } = item?;
+        let bytes = (key.len() + value.len()) as u64;
+        (revision, puts) = (mod_revision, if mod_revision == revision { puts + 1 } else { 1 });
+        needs.quota_bytes += OVERHEAD_BYTES + bytes;
+        (needs.request_bytes, needs.operations) = (needs.request_bytes.max(bytes), needs.operations.max(puts));
+    }
+    Ok((snapshot, needs))
 }
 
 /// Copies the keys and leases, and lets the keyspace serve.

@@ -6,15 +6,16 @@ use std::time::Duration;
 use annulus_command::exit::Failure;
 use annulus_command::keyspaces::Import;
 use annulus_etcd::messages::{
-    AuthenticateRequest, AuthenticateResponse, Empty, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
-    NameRequest, NamesResponse, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest,
-    WatchResponse,
+    AuthenticateRequest, AuthenticateResponse, Compare, Empty, LeaseLeasesResponse, LeaseResponse,
+    LeaseTimeToLiveRequest, NameRequest, NamesResponse, RangeRequest, RangeResponse, ResponseHeader, StatusResponse,
+    TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use annulus_etcd::{Code, Format, Message, Method, Status};
+use annulus_etcd::{Code, Format, Message, Method, Status, request_bytes_in};
 use annulus_etcd_client::{Call, Channel, Failure as CallFailure, Link, Pings, Responses, parse_endpoint};
 use annulus_etcd_snapshot::{Permission, Role, User};
 use annulus_http::Quota;
 use annulus_tls::{Connector, Options, Pem};
+use annulus_types::keyspace::{MAX_REQUEST_BYTES, TXN_OPERATIONS};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::uri::Authority;
@@ -22,6 +23,7 @@ use http::{HeaderMap, HeaderValue};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::needs::Needs;
 use crate::pager::{ALL, PageRequest};
 use crate::progress::Progress;
 use crate::receiver::{self, unless_silent};
@@ -39,6 +41,8 @@ pub(crate) struct Source<'a> {
     login: Option<AuthenticateRequest>,
     token: RefCell<Option<HeaderValue>>,
     cluster_id: Cell<Option<u64>>,
+    /// The limit on its requests, and at least the default one.
+    pub(crate) request_bytes: Cell<usize>,
 }
 
 #[derive(prost::Message)]
@@ -114,6 +118,7 @@ impl<'a> Source<'a> {
             login,
             token: RefCell::default(),
             cluster_id: Cell::default(),
+            request_bytes: Cell::new(MAX_REQUEST_BYTES),
         }
     }
 
@@ -163,6 +168,33 @@ impl<'a> Source<'a> {
         let request = LeaseTimeToLiveRequest { id, keys: false };
         let response: LeaseResponse = self.call(Method::TimeToLive, &request).await.map_err(explain)?;
         Ok(u64::try_from(response.granted_ttl).ok().filter(|ttl_s| *ttl_s > 0 && response.ttl >= 0))
+    }
+
+    /// Finds the size and the limits of the source. No call returns the limits, so this sends reads that exceed them.
+    pub(crate) async fn needs(&self) -> Needs {
+        let status = self.call::<StatusResponse>(Method::Status, &Empty {}).await.unwrap_or_default();
+        // Only the start of a frame that announces 4 GiB.
+        let announce = async |link: &Link, call: Call| {
+            let response = unless_silent(link.send(&call, Bytes::from_static(&[0, 0xff, 0xff, 0xff, 0xff]))).await?;
+            let mut responses = unless_silent(Responses::of(link, response, Format::Grpc, &no_memory(), 0)).await?;
+            unless_silent(responses.next()).await
+        };
+        let request_bytes = match timeout(PINGS.timeout, self.retry(Method::Range.grpc_path(), announce)).await {
+            Ok(Err(CallFailure::Status(status))) => request_bytes_in(&status).unwrap_or_default(),
+            _ => 0,
+        };
+        self.request_bytes.set((request_bytes as usize).max(MAX_REQUEST_BYTES));
+        let (mut accepted, mut rejected) = (*TXN_OPERATIONS.start(), TXN_OPERATIONS.end() + 1);
+        let mut operations = accepted + 1;
+        while operations > accepted {
+            let compare = vec![Compare { key: ALL, ..Compare::default() }; operations as usize];
+            match self.call::<Empty>(Method::Txn, &TxnRequest { compare, ..TxnRequest::default() }).await {
+                Ok(_) => accepted = operations,
+                Err(_) => rejected = operations,
+            }
+            operations = accepted.midpoint(rejected);
+        }
+        Needs { quota_bytes: status.db_size_in_use.unsigned_abs(), request_bytes, operations: accepted }
     }
 
     /// Reads the users and the roles. That needs the role root.

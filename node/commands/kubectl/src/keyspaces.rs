@@ -116,8 +116,7 @@ impl Target for Pod<'_> {
         settings: Settings,
     ) -> Result<(u64, u64), Failure> {
         let mode = if mode == LoadMode::Import { api::LoadMode::Import } else { api::LoadMode::ImportReplace };
-        let Settings { quota_bytes, history_ms } = settings;
-        let body = json!(api::KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms }).to_string();
+        let body = json!(api::KeyspaceLoadBegin::new(restore, mode, settings)).to_string();
         let load: api::KeyspaceLoad =
             self.request(Method::PUT, &Route::AdminRestoreKeyspace.path_with(name), body).await?;
         Ok((load.id, load.step))

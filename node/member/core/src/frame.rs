@@ -58,8 +58,9 @@ const VERSION_WITH_LEVEL: u8 = 3;
 const VERSION_WITHOUT_LEVEL: u8 = 2;
 /// Size of the header: length and checksum.
 pub const HEADER_BYTES: usize = 8;
-/// Largest payload that is sent or accepted, in bytes.
-pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
+/// Largest payload that is sent or accepted, in bytes. It fits an event of a keyspace with two of the largest values. Below format
+/// level 16, no payload exceeds 16 MiB.
+pub const MAX_PAYLOAD_BYTES: usize = 80 * 1024 * 1024;
 /// Estimated size of an item, from which a reader guesses the number of items in a frame.
 const USUAL_ITEM_BYTES: usize = 128;
 const MAX_RESERVED_ITEMS: usize = 64;

@@ -2,6 +2,7 @@
 
 use std::any::TypeId;
 
+use annulus_types::keyspace::RequestLimits;
 use bytes::Bytes;
 use http::HeaderName;
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -30,9 +31,17 @@ pub trait Message {
     fn write(&self, format: Format, out: &mut Vec<u8>);
 
     /// Decodes a request without a frame, and checks its size.
-    fn read(format: Format, bytes: Bytes) -> Result<Self, Status>
+    fn read_within(format: Format, bytes: Bytes, limits: RequestLimits) -> Result<Self, Status>
     where
         Self: Sized;
+
+    /// Decodes a request within the default limits.
+    fn read(format: Format, bytes: Bytes) -> Result<Self, Status>
+    where
+        Self: Sized,
+    {
+        Self::read_within(format, bytes, RequestLimits::DEFAULT)
+    }
 }
 
 impl<M: prost::Message + Json + 'static> Message for M {
@@ -47,22 +56,22 @@ impl<M: prost::Message + Json + 'static> Message for M {
         }
     }
 
-    fn read(format: Format, bytes: Bytes) -> Result<Self, Status> {
+    fn read_within(format: Format, bytes: Bytes, limits: RequestLimits) -> Result<Self, Status> {
         if format == Format::Json {
+            limits::check_json(&bytes, limits)?;
             let message = Self::read_json(&parse_json(&bytes)?, &[]).map_err(Status::invalid)?;
-            return limits::check_size(Message::encoded_len(&message)).map(|()| message);
+            return limits::check_size(Message::encoded_len(&message), limits).map(|()| message);
         }
-        limits::check_size(bytes.len())?;
+        limits::check_size(bytes.len(), limits)?;
         // No other request has a list of messages.
         if TypeId::of::<M>() == TypeId::of::<TxnRequest>() {
-            limits::check_encoded_txn(&bytes)?;
+            limits::check_encoded_txn(&bytes, limits)?;
         }
         Self::decode(bytes).map_err(Status::invalid)
     }
 }
 
 fn parse_json(text: &[u8]) -> Result<serde_json::Value, Status> {
-    limits::check_json(text)?;
     let text = if matches!(text.trim_ascii(), b"" | b"null") { b"{}" } else { text };
     serde_json::from_slice(text).map_err(|error| Status::invalid(format!("the request is not valid JSON: {error}")))
 }

@@ -29,7 +29,7 @@ mod trailers;
 mod tests;
 
 pub use format::{Format, List, Message};
-pub use limits::{MAX_JSON_BYTES, check_key};
+pub use limits::{MAX_JSON_BYTES, check_key, is_beyond_limits, max_json_bytes, request_bytes_in};
 pub use listing::Source;
 pub use method::{Method, parse_timeout, unimplemented};
 pub use plan::{Plan, Shape};

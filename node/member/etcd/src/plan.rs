@@ -2,12 +2,13 @@
 //! with two faults must get the same error.
 
 use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_core::partition::keyspace::{Action, Comparison, End, KeyRange, Target, Txn};
 use annulus_types::key::Consistency;
-use annulus_types::keyspace::MAX_OPERATIONS;
+use annulus_types::keyspace::RequestLimits;
 
-use crate::limits::{MAX_DEPTH, MAX_ELEMENTS, check_key};
+use crate::limits::{MAX_DEPTH, check_key, max_elements};
 use crate::messages::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::query::{Query, key_range, positive};
 use crate::status::Status;
@@ -67,14 +68,20 @@ impl Plan {
         Ok(Self::new(false, delete(request)?, 0))
     }
 
-    /// Checks a transaction.
+    /// Checks a transaction within the default limits.
     pub fn txn(request: TxnRequest) -> Result<Self, Status> {
+        Self::txn_within(request, RequestLimits::DEFAULT)
+    }
+
+    /// Checks a transaction.
+    pub fn txn_within(request: TxnRequest, limits: RequestLimits) -> Result<Self, Status> {
         let mut ranges = request.success.iter().chain(&request.failure).map(|operation| &operation.request_range);
         // A transaction with only comparisons has not asked for stale data.
         let is_stale = request.success.len() + request.failure.len() > 0
             && ranges.all(|range| range.as_ref().is_some_and(|range| range.serializable));
-        let mut elements = 0;
-        let plan = Self::new(is_stale, txn(request, MAX_OPERATIONS, 1, &mut elements)?, elements);
+        let mut left = max_elements(limits);
+        let converted = txn(request, limits.operations as usize, 1, &mut left)?;
+        let plan = Self::new(is_stale, converted, max_elements(limits) - left);
         for branch in [&plan.txn.then, &plan.txn.otherwise] {
             if matches!(branch[..], [_, _, ..] | [Action::Txn(_)]) {
                 Writes::of(branch)?;
@@ -138,12 +145,12 @@ fn delete(DeleteRangeRequest { key, range_end, prev_kv }: DeleteRangeRequest) ->
     Ok(Converted { action, operation: Operation::Keys(Kind::Delete, query) })
 }
 
-/// `allowed` limits each of the three lists. Nested transactions get what the longest one leaves.
-fn txn(request: TxnRequest, allowed: usize, depth: usize, elements: &mut usize) -> Result<Converted, Status> {
+/// `allowed` limits each of the three lists. Nested transactions get what the longest one leaves. `left` limits their total.
+fn txn(request: TxnRequest, allowed: usize, depth: usize, left: &mut usize) -> Result<Converted, Status> {
     let TxnRequest { compare, success, failure } = request;
     let longest = compare.len().max(success.len()).max(failure.len());
-    *elements += compare.len() + success.len() + failure.len();
-    if longest > allowed || depth > MAX_DEPTH || *elements > MAX_ELEMENTS {
+    *left = left.checked_sub(compare.len() + success.len() + failure.len()).ok_or(Status::TOO_MANY_OPERATIONS)?;
+    if longest > allowed || depth > MAX_DEPTH {
         return Err(Status::TOO_MANY_OPERATIONS);
     }
     let comparisons = compare.into_iter().map(comparison).collect::<Result<_, _>>()?;
@@ -155,7 +162,7 @@ fn txn(request: TxnRequest, allowed: usize, depth: usize, elements: &mut usize) 
                 (Some(request), None, None, None) => range(request)?,
                 (None, Some(request), None, None) => put(request)?,
                 (None, None, Some(request), None) => delete(request)?,
-                (None, None, None, Some(request)) => txn(request, allowed - longest, depth + 1, elements)?,
+                (None, None, None, Some(request)) => txn(request, allowed - longest, depth + 1, left)?,
                 (None, None, None, None) => return Err(Status::KEY_NOT_FOUND),
                 _ => return Err(Status::invalid("each operation of a transaction must have one request")),
             };
@@ -191,8 +198,10 @@ fn comparison(compare: Compare) -> Result<Comparison, Status> {
 /// The keys that a branch can write.
 #[derive(Default)]
 struct Writes<'a> {
-    puts: Vec<&'a [u8]>,
-    deletes: Vec<&'a KeyRange>,
+    puts: BTreeSet<&'a [u8]>,
+    deleted_keys: BTreeSet<&'a [u8]>,
+    /// The end of each range by its start. They don't overlap.
+    deleted_ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
 impl<'a> Writes<'a> {
@@ -201,17 +210,22 @@ impl<'a> Writes<'a> {
     fn of(branch: &'a [Action]) -> Result<Self, Status> {
         let mut writes = Self::default();
         for action in branch {
-            if let Action::Delete { range, .. } = action
-                && range.end != End::Open
-            {
-                writes.deletes.push(range);
+            match action {
+                Action::Delete { range: KeyRange { start, end: End::Single }, .. } => {
+                    _ = writes.deleted_keys.insert(start)
+                }
+                Action::Delete { range: KeyRange { start, end: End::Before(end) }, .. } => writes.add_range(start, end),
+                _ => {}
             }
         }
         for action in branch {
             let Action::Txn(nested) = action else { continue };
-            let (then, otherwise) = (Self::of(&nested.then)?, Self::of(&nested.otherwise)?);
-            writes.add_alternatives(&[then.puts, otherwise.puts].concat())?;
-            writes.deletes.extend(then.deletes.into_iter().chain(otherwise.deletes));
+            let branches = [Self::of(&nested.then)?, Self::of(&nested.otherwise)?];
+            writes.add_alternatives(&Vec::from_iter(branches.iter().flat_map(|it| it.puts.iter().copied())))?;
+            for Self { deleted_keys, deleted_ranges, .. } in branches {
+                writes.deleted_keys.extend(deleted_keys);
+                deleted_ranges.into_iter().for_each(|(start, end)| writes.add_range(start, end));
+            }
         }
         for action in branch {
             let Action::Put { key, .. } = action else { continue };
@@ -220,9 +234,32 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
+    fn add_range(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
+        if start >= end {
+            return;
+        }
+        while let Some((other_start, other_end)) =
+            self.last_range_from(end).filter(|(_, other_end)| *other_end >= start)
+        {
+            self.deleted_ranges.remove(other_start);
+            (start, end) = (start.min(other_start), end.max(other_end));
+        }
+        self.deleted_ranges.insert(start, end);
+    }
+
+    /// Returns the last range that starts at this key or before it.
+    fn last_range_from(&self, key: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+        self.deleted_ranges.range::<&[u8], _>(..=key).next_back().map(|(start, end)| (*start, *end))
+    }
+
     /// Adds puts that don't conflict with each other.
     fn add_alternatives(&mut self, keys: &[&'a [u8]]) -> Result<(), Status> {
-        if keys.iter().any(|key| self.puts.contains(key) || self.deletes.iter().any(|range| range.contains(key))) {
+        let is_written = |key: &&'a [u8]| {
+            self.puts.contains(key)
+                || self.deleted_keys.contains(key)
+                || self.last_range_from(key).is_some_and(|(_, end)| *key < end)
+        };
+        if keys.iter().any(is_written) {
             return Err(Status::DUPLICATE_KEY);
         }
         self.puts.extend(keys);

@@ -2,11 +2,12 @@
 
 use std::io::Read;
 
+use annulus_types::keyspace::RequestLimits;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 
 use crate::format::{Format, PREFIX_BYTES};
-use crate::limits::{MAX_FRAME_BYTES, MAX_JSON_BYTES, check_frame};
+use crate::limits::{MAX_JSON_BYTES, check_frame, max_frame_bytes};
 use crate::status::Status;
 
 const GZIP_START: &[u8] = &[0x1f, 0x8b];
@@ -17,6 +18,7 @@ pub struct Splitter {
     format: Format,
     buffer: Bytes,
     object: Object,
+    limits: RequestLimits,
     max_unpacked_bytes: usize,
 }
 
@@ -31,12 +33,24 @@ struct Object {
 impl Splitter {
     /// Creates an empty splitter.
     pub fn new(format: Format) -> Self {
-        Self { format, buffer: Bytes::new(), object: Object::default(), max_unpacked_bytes: MAX_FRAME_BYTES }
+        let limits = RequestLimits::DEFAULT;
+        Self {
+            format,
+            buffer: Bytes::new(),
+            object: Object::default(),
+            limits,
+            max_unpacked_bytes: max_frame_bytes(limits),
+        }
+    }
+
+    /// Replaces the default limits on gRPC frames. A frame that has exceeded those can then be returned.
+    pub fn raise_limits(&mut self, limits: RequestLimits) {
+        (self.limits, self.max_unpacked_bytes) = (limits, max_frame_bytes(limits));
     }
 
     /// Lowers the limit on a compressed message after its decompression.
     pub fn limit_unpacked(&mut self, bytes: usize) {
-        self.max_unpacked_bytes = bytes.min(MAX_FRAME_BYTES);
+        self.max_unpacked_bytes = bytes.min(self.max_unpacked_bytes);
     }
 
     /// Adds a part of the body.
@@ -57,14 +71,15 @@ impl Splitter {
 
     /// Returns the next message, if it is complete. A compressed one is unpacked, and can be much larger than its frame.
     pub fn pop(&mut self) -> Result<Option<Bytes>, Status> {
-        let is_compressed = self.format == Format::Grpc && self.buffer.first() == Some(&1);
-        let length = if self.format == Format::Grpc { self.find_frame() } else { self.find_object() }?;
-        let message = length.map(|length| self.buffer.split_to(length));
+        let message = match self.format {
+            Format::Grpc => self.pop_frame()?,
+            Format::Json => self.find_object()?.map(|length| self.buffer.split_to(length)),
+        };
         if self.buffer.is_empty() {
             // An idle stream must not keep the allocation.
             self.buffer = Bytes::new();
         }
-        message.map(|message| if is_compressed { self.unpack(&message) } else { Ok(message) }).transpose()
+        Ok(message)
     }
 
     /// The header `grpc-encoding` is not needed, because gzip has a signature.
@@ -83,18 +98,20 @@ impl Splitter {
         }
     }
 
-    fn find_frame(&mut self) -> Result<Option<usize>, Status> {
+    fn pop_frame(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(&[flag, ref length @ ..]) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
         match flag {
-            0 | 1 => check_frame(length)?,
+            0 | 1 => check_frame(length, self.limits)?,
             _ => return Err(Status::invalid("the body is not a gRPC frame")),
         }
         if self.buffer.len() < PREFIX_BYTES + length {
             return Ok(None);
         }
+        let unpacked = (flag == 1).then(|| self.unpack(&self.buffer[PREFIX_BYTES..][..length])).transpose()?;
         self.buffer.advance(PREFIX_BYTES);
-        Ok(Some(length))
+        let frame = self.buffer.split_to(length);
+        Ok(Some(unpacked.unwrap_or(frame)))
     }
 
     fn find_object(&mut self) -> Result<Option<usize>, Status> {

@@ -1,6 +1,7 @@
 //! Bodies of the routes for moments, backups and restores.
 
 use annulus_types::id::{ClusterId, MomentId};
+use annulus_types::keyspace::{RequestLimits, Settings};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Id;
@@ -169,6 +170,21 @@ pub struct KeyspaceLoadBegin {
     pub mode: LoadMode,
     pub quota_bytes: u64,
     pub history_ms: u64,
+    /// As in the settings of a keyspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_request_bytes: Option<u64>,
+    /// As in the settings of a keyspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_txn_ops: Option<u64>,
+}
+
+impl KeyspaceLoadBegin {
+    /// Omits the default limits on requests, so that older members accept the body.
+    pub fn new(restore: u64, mode: LoadMode, Settings { quota_bytes, history_ms, requests }: Settings) -> Self {
+        let raised = Some(requests).filter(|requests| *requests != RequestLimits::DEFAULT);
+        let (max_request_bytes, max_txn_ops) = raised.map(|it| (it.bytes, it.operations)).unzip();
+        Self { restore, mode, quota_bytes, history_ms, max_request_bytes, max_txn_ops }
+    }
 }
 
 /// Ends a load whose rows are all written.

@@ -1,5 +1,6 @@
 //! Administration of keyspaces.
 
+use annulus_types::keyspace::RequestLimits;
 use serde::{Deserialize, Serialize};
 
 /// The settings and the size of a keyspace.
@@ -25,6 +26,22 @@ pub struct Keyspace {
     pub quota_bytes: u64,
     /// Age at which revisions are compacted.
     pub history_ms: u64,
+    /// Limit on the size of a request of the KV service.
+    #[serde(default = "default_request_bytes")]
+    pub max_request_bytes: u64,
+    /// Limit on the comparisons of a transaction, and on the operations in each branch.
+    #[serde(default = "default_txn_ops")]
+    pub max_txn_ops: u64,
+}
+
+/// Returns `max_request_bytes` for a response of an older release.
+pub fn default_request_bytes() -> u64 {
+    RequestLimits::DEFAULT.bytes
+}
+
+/// Returns `max_txn_ops` for a response of an older release.
+pub fn default_txn_ops() -> u64 {
+    RequestLimits::DEFAULT.operations
 }
 
 /// The keyspaces of a store.
@@ -42,10 +59,17 @@ pub struct KeyspaceList {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct KeyspaceSettings {
-    /// Limit on the size of the current keys and leases, from 1 MiB to 8 GiB. The default is 2 GiB.
+    /// Limit on the size of the current keys and leases, from 1 MiB to 64 GiB. The default is 2 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
     /// Age at which revisions are compacted, from ten seconds to ten years. The default is one hour.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_ms: Option<u64>,
+    /// Limit on the size of a request of the KV service, from 1.5 MiB, the default, to 32 MiB. Only from format level 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_request_bytes: Option<u64>,
+    /// Limit on the comparisons of a transaction, and on the operations in each branch, from 128, the default, to 10,000. Only from
+    /// format level 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_txn_ops: Option<u64>,
 }

@@ -16,8 +16,8 @@ use crate::error::Error;
 use crate::header::{Keys, sha256};
 use crate::storage::Storage;
 
-/// The limit for the content of a frame. The largest record needs about half of it.
-const MAX_CONTENT_BYTES: usize = 16 * 1024 * 1024;
+/// The limit for the content of a frame. The largest record needs about two thirds of it.
+const MAX_CONTENT_BYTES: usize = 48 * 1024 * 1024;
 /// The limit for a frame, including its length and its check.
 pub(crate) const MAX_FRAME_BYTES: usize = MAX_CONTENT_BYTES + 64;
 /// Minimum size of the requests of a [`Reader`] after its first one.

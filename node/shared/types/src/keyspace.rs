@@ -10,14 +10,18 @@ use bytes::Bytes;
 pub const MAX_NAME_BYTES: usize = 253;
 /// Longest key that a put accepts, in bytes.
 pub const MAX_KEY_BYTES: usize = 32 * 1024;
-/// Largest request, in bytes.
+/// Largest request, in bytes, unless the keyspace has other [`RequestLimits`].
 pub const MAX_REQUEST_BYTES: usize = 1536 * 1024;
-/// Maximum number of comparisons of a transaction, and of operations in each branch.
+/// Maximum number of comparisons of a transaction, and of operations in each branch, with the same exception.
 pub const MAX_OPERATIONS: usize = 128;
 /// Maximum number of keyspaces in one partition.
 pub const MAX_PER_PARTITION: usize = 1024;
 /// Allowed quotas, in bytes.
-pub const QUOTA_BYTES: RangeInclusive<u64> = 1 << 20..=8 << 30;
+pub const QUOTA_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 30;
+/// Allowed limits on the size of a request, in bytes.
+pub const REQUEST_BYTES: RangeInclusive<u64> = MAX_REQUEST_BYTES as u64..=32 << 20;
+/// Allowed limits on the operations of a transaction.
+pub const TXN_OPERATIONS: RangeInclusive<u64> = MAX_OPERATIONS as u64..=10_000;
 /// Allowed lengths of the history, in milliseconds: ten seconds to ten years.
 pub const HISTORY_MS: RangeInclusive<u64> = 10_000..=crate::key::MAX_TTL_MS;
 
@@ -77,10 +81,30 @@ pub struct Settings {
     pub quota_bytes: u64,
     /// Age at which revisions are compacted.
     pub history_ms: u64,
+    pub requests: RequestLimits,
+}
+
+/// The limits on the requests of the KV service. The defaults are the lowest ones, so only a larger request needs these settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestLimits {
+    /// Size as protobuf.
+    pub bytes: u64,
+    /// Number of comparisons of a transaction, and of operations in each branch.
+    pub operations: u64,
+}
+
+impl RequestLimits {
+    /// The limits of an etcd with default settings. Other ones need format level 16.
+    pub const DEFAULT: Self = Self { bytes: MAX_REQUEST_BYTES as u64, operations: MAX_OPERATIONS as u64 };
+
+    /// Returns these limits with the given changes.
+    pub fn with(self, bytes: Option<u64>, operations: Option<u64>) -> Self {
+        Self { bytes: bytes.unwrap_or(self.bytes), operations: operations.unwrap_or(self.operations) }
+    }
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { quota_bytes: 2 << 30, history_ms: 3_600_000 }
+        Self { quota_bytes: 2 << 30, history_ms: 3_600_000, requests: RequestLimits::DEFAULT }
     }
 }

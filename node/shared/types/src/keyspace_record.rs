@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use sha2::{Digest, Sha256};
 
 use crate::key::Key;
-use crate::keyspace::{MAX_KEY_BYTES, Name, Settings};
+use crate::keyspace::{MAX_KEY_BYTES, Name, RequestLimits, Settings};
 use crate::record::{Content, DecodeError, Record};
 use crate::tally::Tally;
 
@@ -84,6 +84,10 @@ impl Entry {
                 summary.map(|Summary { settings, revision, keys, bytes, tally }| {
                     let numbers = [settings.quota_bytes, settings.history_ms, keys, bytes, tally.count, tally.hash];
                     value.put_slice(numbers.map(u64::to_le_bytes).as_flattened());
+                    if settings.requests != RequestLimits::DEFAULT {
+                        value.put_u64_le(settings.requests.bytes);
+                        value.put_u64_le(settings.requests.operations);
+                    }
                     revision
                 })
             }
@@ -142,8 +146,13 @@ impl Entry {
 
 fn read_summary(Content { version: revision, mut value, .. }: Content) -> Option<Summary> {
     let mut number = || value.try_get_u64_le().ok();
-    let settings = Settings { quota_bytes: number()?, history_ms: number()? };
-    Some(Summary { settings, revision, keys: number()?, bytes: number()?, tally: Tally::new(number()?, number()?) })
+    let (quota_bytes, history_ms, keys, bytes) = (number()?, number()?, number()?, number()?);
+    let tally = Tally::new(number()?, number()?);
+    let requests = match number() {
+        Some(bytes) => RequestLimits { bytes, operations: number()? },
+        None => RequestLimits::DEFAULT,
+    };
+    Some(Summary { settings: Settings { quota_bytes, history_ms, requests }, revision, keys, bytes, tally })
 }
 
 fn read_key(start: Bytes, Content { version, mut value, .. }: Content) -> Option<Row> {
@@ -213,6 +222,15 @@ mod tests {
                 assert_eq!(keys.insert(record.key), exists);
             }
         }
+    }
+
+    #[test]
+    fn raised_limits_follow_the_other_numbers_of_a_summary() {
+        let settings = Settings { quota_bytes: 1, history_ms: 2, requests: RequestLimits { bytes: 7, operations: 8 } };
+        let entry = Entry::Summary(Some(Summary { settings, revision: 9, keys: 3, bytes: 4, tally: Tally::new(5, 6) }));
+        let record = entry.encode(&Origin { name: Name::DEFAULT, id: 1 });
+        assert_eq!(record.content.as_ref().unwrap().value, Vec::from_iter((1..=8).flat_map(u64::to_le_bytes)));
+        assert_eq!(Entry::decode(&record).unwrap().1, entry);
     }
 
     #[test]

@@ -11,12 +11,15 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::key::{Key, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use crate::key::{Key, MAX_KEY_BYTES};
+use crate::keyspace::REQUEST_BYTES;
 
 /// A list ends with the record that reaches this size.
 pub const LIST_BYTES: usize = 512 * 1024;
 /// Maximum size of an encoded list.
 pub const MAX_LIST_BYTES: usize = LIST_BYTES + OVERHEAD_BYTES + MAX_KEY_BYTES + MAX_VALUE_BYTES;
+/// The largest value is that of a row of a keyspace, with its revisions and its lease.
+const MAX_VALUE_BYTES: usize = *REQUEST_BYTES.end() as usize + 64;
 /// Maximum size of an encoded record without its key and value.
 const OVERHEAD_BYTES: usize = 4 + 1 + 8 + 8 + 4;
 

@@ -24,7 +24,8 @@ impl Generator {
     /// Draws a request to a keyspace, or creates it if it has no model.
     pub fn request(&mut self, name: Name, model: Option<&Model>) -> Request {
         let Some(model) = model else {
-            let settings = Settings { quota_bytes: self.workload.quota_bytes, history_ms: 10_000 };
+            let settings =
+                Settings { quota_bytes: self.workload.quota_bytes, history_ms: 10_000, ..Settings::default() };
             return Request::Write(name, Command::Create(settings));
         };
         let read = match self.rng.below(100) {
@@ -70,7 +71,12 @@ impl Generator {
     fn command(&mut self, model: &Model) -> Command {
         match self.rng.below(1000) {
             0 => Command::Delete,
-            1..5 => Command::Configure { quota_bytes: None, history_ms: Some(self.rng.within(10_000..=12_000)) },
+            1..5 => Command::Configure {
+                quota_bytes: None,
+                history_ms: Some(self.rng.within(10_000..=12_000)),
+                request_bytes: None,
+                operations: None,
+            },
             5..30 if self.workload.compacts => Command::Compact(self.revision(model)),
             30..80 => {
                 let lease = if self.rng.chance(200) { self.lease(model) } else { self.rng.number().cast_signed() };

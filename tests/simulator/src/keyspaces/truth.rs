@@ -392,9 +392,10 @@ fn newest<'a>(models: &'a mut BTreeMap<Name, Vec<Model>>, name: &Name) -> &'a mu
 fn run(model: &mut Model, command: &Command, clock_ms: u64, sent_us: u64) -> Result<Output, Failure> {
     match command {
         Command::Create(_) => return Err(Failure::KeyspaceExists),
-        Command::Configure { quota_bytes, history_ms } => {
+        Command::Configure { quota_bytes, history_ms, request_bytes, operations } => {
             model.settings.quota_bytes = quota_bytes.unwrap_or(model.settings.quota_bytes);
             model.settings.history_ms = history_ms.unwrap_or(model.settings.history_ms);
+            model.settings.requests = model.settings.requests.with(*request_bytes, *operations);
         }
         Command::Load(_) => unreachable!("the caller applies loads"),
         Command::Delete => model.is_deleted = true,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_etcd::messages::{AuthStatusResponse, Member, MemberListResponse, ResponseHeader};
-use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
+use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, max_json_bytes, unimplemented};
 use annulus_http::websocket::Upgrade;
 use annulus_http::{Body, Connection, Exchange, Kind, Memory, Problem, RequestBody, Response, upload};
+use annulus_types::keyspace::REQUEST_BYTES;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Request, Uri, Version};
@@ -87,13 +88,14 @@ impl Port {
             Method::Observe => Box::new(Observer::new(format)),
             Method::HealthWatch => Box::<HealthWatch>::default(),
             _ => {
-                let request = self.read(body).await?;
+                // The member checks the limit of the keyspace.
+                let request = self.read(body, max_json_bytes(*REQUEST_BYTES.end())).await?;
                 return self.respond_once(exchange, method, format, path, request).await;
             }
         };
         let requests = match body.is_duplex(parts.version) {
             true => Requests::new(format, Bytes::new(), Some(body)),
-            false => Requests::new(format, self.read(body).await?, None),
+            false => Requests::new(format, self.read(body, MAX_JSON_BYTES).await?, None),
         };
         let needs_leader = parts.headers.get(format.leader_header()).is_some_and(|value| value == "true");
         let call = streams::Call { method, path: path.to_owned(), format, needs_leader };
@@ -131,9 +133,9 @@ impl Port {
         }
     }
 
-    async fn read(&self, body: RequestBody) -> Result<Bytes, Status> {
+    async fn read(&self, body: RequestBody, limit: usize) -> Result<Bytes, Status> {
         let memory = Memory { quota: self.upstream.memory.clone(), server: "sidecar" };
-        let limits = upload::Limits { bytes: MAX_JSON_BYTES, memory: &memory, timeout: BODY_TIMEOUT };
+        let limits = upload::Limits { bytes: limit, memory: &memory, timeout: BODY_TIMEOUT };
         let (bytes, reservation) = upload::read(body, limits).await.map_err(|problem| status_of(&problem))?;
         Ok(reservation.hold(bytes))
     }

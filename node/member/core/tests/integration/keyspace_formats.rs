@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use annulus_core::codec::Reader;
 use annulus_core::id::{GroupId, MomentId};
 use annulus_core::partition::keyspace::{
-    Action, Command, Comparison, End, Item, KeyRange, Load, LoadMode, Name, Output, Position, Read, Scan, Settings,
-    Target, Txn, View,
+    Action, Command, Comparison, End, Item, KeyRange, Load, LoadMode, Name, Output, Position, Read, RequestLimits,
+    Scan, Settings, Target, Txn, View,
 };
 use annulus_core::partition::{self, Entry, Partition, Rules, moment};
 use annulus_core::state::{MemoryState, State, TableId};
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::old_formats::assert_entries;
 
 const TABLE: TableId = TableId { group: GroupId(1), generation: 1 };
-const SETTINGS: Settings = Settings { quota_bytes: 1 << 20, history_ms: 10_000 };
+const SETTINGS: Settings = Settings { quota_bytes: 1 << 20, history_ms: 10_000, requests: RequestLimits::DEFAULT };
 
 fn loaded_row() -> Row {
     let state = KeyState { create_revision: 3, mod_revision: 5, version: 2, lease: 0, value: "one".into() };
@@ -49,7 +49,7 @@ fn commands() -> Vec<Command> {
     let begin = |mode| Command::Load(Load::Begin { restore: 9, mode, settings: SETTINGS });
     vec![
         Command::Create(SETTINGS),
-        Command::Configure { quota_bytes: Some(2 << 20), history_ms: None },
+        Command::Configure { quota_bytes: Some(2 << 20), history_ms: None, request_bytes: None, operations: None },
         Command::Delete,
         Command::Txn(txn),
         Command::Compact(8),

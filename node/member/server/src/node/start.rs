@@ -43,8 +43,9 @@ use crate::security::{self, Security};
 use crate::transactions::Transactions;
 use crate::transactions::recoveries::recover_abandoned;
 
-/// Maximum size of the uncommitted proposals of one group. Further writes are rejected.
-const MAX_UNCOMMITTED_BYTES: u64 = 16 * 1024 * 1024;
+/// Maximum size of the uncommitted proposals of one group. Further writes are rejected. The largest request of a keyspace
+/// must fit beside other writes, or it would never get its turn.
+const MAX_UNCOMMITTED_BYTES: u64 = 40 * 1024 * 1024;
 /// Time for which a stopping member declines leadership. It is longer than any shutdown.
 const SHUTDOWN_EVICTION: Duration = Duration::from_secs(3600);
 /// Maximum time for which a stopping member waits for the heartbeats of its leaders.

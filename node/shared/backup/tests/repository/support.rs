@@ -302,7 +302,7 @@ pub fn origin(name: &str, id: u64) -> Origin {
 fn summary(keys: &BTreeMap<Bytes, KeyState>) -> Summary {
     let mut tally: Tally = LEASE.tally();
     keys.iter().for_each(|(key, state)| tally += Row::Key { key: key.clone(), state: Some(state.clone()) }.tally());
-    let settings = Settings { quota_bytes: 1 << 30, history_ms: 60_000 };
+    let settings = Settings { quota_bytes: 1 << 30, history_ms: 60_000, ..Settings::default() };
     Summary { settings, revision: 1 << 20, keys: keys.len() as u64, bytes: 5, tally }
 }
 

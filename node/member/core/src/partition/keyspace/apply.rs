@@ -137,10 +137,11 @@ impl Editor<'_> {
     fn apply(&mut self, command: &Command, scans: &mut Vec<(usize, Scan)>) -> Result<Output, Stop> {
         Ok(match command {
             Command::Create(_) => return Err(Failure::KeyspaceExists.into()),
-            Command::Configure { quota_bytes, history_ms } => {
+            Command::Configure { quota_bytes, history_ms, request_bytes, operations } => {
                 let settings = &mut self.keyspace.settings;
                 settings.quota_bytes = quota_bytes.unwrap_or(settings.quota_bytes);
                 settings.history_ms = history_ms.unwrap_or(settings.history_ms);
+                settings.requests = settings.requests.with(*request_bytes, *operations);
                 Output::Status(self.keyspace.status().into())
             }
             Command::Load(_) => unreachable!("the caller applies loads"),

@@ -4,12 +4,12 @@ use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use annulus_types::key::Consistency;
-use annulus_types::keyspace::{MAX_OPERATIONS, Name, Settings};
+use annulus_types::keyspace::{MAX_OPERATIONS, Name, RequestLimits, Settings};
 use annulus_types::keyspace_record::{KeyState, Row};
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
-use crate::codec::{Codec, Reader, Result, Writer, encodings};
+use crate::codec::{Codec, Omitted, Reader, Result, Writer, encodings};
 use crate::partition::keyspace::model::{End, Event, Head, Item, KeyRange, LeaseId, Position, View};
 use crate::partition::keyspace::request::{
     Action, ChangesQuery, Command, Comparison, Load, LoadMode, Read, Request, Scan, Target, Txn,
@@ -19,14 +19,34 @@ use crate::partition::keyspace::response::{
 };
 
 const NESTED_TXN: u8 = 4;
+/// Set in the quota of settings that have their own limits on requests.
+const HAS_REQUEST_LIMITS: u64 = 1 << 63;
 
 // Fields that records, requests and responses share.
 encodings! {
     convert Name { Bytes, |name| name.bytes(), |bytes| Name::new(bytes).ok() }
-    struct Settings { quota_bytes: u64, history_ms: u64 }
+    struct RequestLimits { bytes: u64, operations: u64 }
     fixed Position { revision: u64, operation: u32, number: u32 }
     struct View { id: u64, before: Position }
     fixed Head { position: Position, create_revision: u64, version: u64, lease: LeaseId, value_bytes: u32 }
+}
+
+impl Codec for Settings {
+    fn write(writer: &mut Writer, Self { quota_bytes, history_ms, requests }: &Self) {
+        let has_limits = *requests != RequestLimits::DEFAULT;
+        writer.u64(if has_limits { quota_bytes | HAS_REQUEST_LIMITS } else { *quota_bytes });
+        writer.u64(*history_ms);
+        if has_limits {
+            RequestLimits::write(writer, requests);
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self> {
+        let (quota, history_ms) = (reader.u64()?, reader.u64()?);
+        let requests =
+            if quota & HAS_REQUEST_LIMITS == 0 { RequestLimits::DEFAULT } else { RequestLimits::read(reader)? };
+        Ok(Self { quota_bytes: quota & !HAS_REQUEST_LIMITS, history_ms, requests })
+    }
 }
 
 // Commands and reads.
@@ -39,7 +59,8 @@ encodings! {
     }
     enum Command {
         1 => Create(settings: Settings),
-        2 => Configure { quota_bytes: Option<u64>, history_ms: Option<u64> },
+        2 => Configure { quota_bytes: Option<u64>, history_ms: Option<u64>, request_bytes: Omitted, operations: Omitted }
+            if request_bytes.is_none() && operations.is_none(),
         3 => Delete,
         4 => Txn(txn: Txn),
         5 => Compact(revision: u64),
@@ -47,6 +68,9 @@ encodings! {
         7 => Revoke(lease: LeaseId),
         8 => KeepAlive(leases: Vec<LeaseId>),
         9 => Load(load: Load),
+        10 => Configure {
+            quota_bytes: Option<u64>, history_ms: Option<u64>, request_bytes: Option<u64>, operations: Option<u64>,
+        },
     }
     enum Read {
         1 => Status,

@@ -51,7 +51,7 @@ pub(super) mod serve;
 mod summary;
 mod write;
 
-pub use annulus_types::keyspace::{Name, Settings};
+pub use annulus_types::keyspace::{Name, RequestLimits, Settings};
 pub use model::*;
 pub use request::*;
 pub use response::*;

@@ -33,7 +33,7 @@ pub enum Command {
     /// Returns `Output::Status`.
     Create(Settings),
     /// Returns `Output::Status`.
-    Configure { quota_bytes: Option<u64>, history_ms: Option<u64> },
+    Configure { quota_bytes: Option<u64>, history_ms: Option<u64>, request_bytes: Option<u64>, operations: Option<u64> },
     /// Returns the last `Output::Status`.
     Delete,
     /// Returns `Output::Txn`.

@@ -60,8 +60,9 @@ fn command(verb: &str, arguments: &mut Arguments) -> Result<Command> {
         "create" => Command::Create(Settings {
             quota_bytes: quota_bytes.unwrap_or(Settings::default().quota_bytes),
             history_ms: history_ms.unwrap_or(Settings::default().history_ms),
+            ..Settings::default()
         }),
-        "configure" => Command::Configure { quota_bytes, history_ms },
+        "configure" => Command::Configure { quota_bytes, history_ms, request_bytes: None, operations: None },
         "delete" => Command::Delete,
         "compact" => Command::Compact(arguments.number("a revision")?),
         "grant" => {

@@ -9,7 +9,7 @@ use annulus_core::partition::keyspace::{
     KeyRange, LeaseId, Load, LoadMode, Loaded, Outcome, Output, Page, Position, Read, Request, Response, Scan, Status,
     Target, Txn, View,
 };
-use annulus_types::keyspace::{HISTORY_MS, Name, QUOTA_BYTES, Settings};
+use annulus_types::keyspace::{HISTORY_MS, Name, QUOTA_BYTES, REQUEST_BYTES, RequestLimits, Settings, TXN_OPERATIONS};
 use annulus_types::keyspace_record::{KeyState, Row};
 use annulus_types::tally::Tally;
 use bytes::Bytes;
@@ -56,7 +56,16 @@ fn view() -> impl Strategy<Value = View> {
 }
 
 fn settings() -> impl Strategy<Value = Settings> {
-    (QUOTA_BYTES, HISTORY_MS).prop_map(|(quota_bytes, history_ms)| Settings { quota_bytes, history_ms })
+    let requests = raised_limits().prop_map(|(bytes, operations)| RequestLimits::DEFAULT.with(bytes, operations));
+    (QUOTA_BYTES, HISTORY_MS, requests).prop_map(|(quota_bytes, history_ms, requests)| Settings {
+        quota_bytes,
+        history_ms,
+        requests,
+    })
+}
+
+fn raised_limits() -> impl Strategy<Value = (Option<u64>, Option<u64>)> {
+    (option::of(REQUEST_BYTES), option::of(TXN_OPERATIONS))
 }
 
 fn scan() -> BoxedStrategy<Scan> {
@@ -126,7 +135,9 @@ pub fn command() -> BoxedStrategy<Command> {
     let granted = lease().prop_map(|lease| if lease == 0 { 1 } else { lease });
     prop_oneof![
         3 => settings().prop_map(Command::Create),
-        1 => configure.prop_map(|(quota_bytes, history_ms)| Command::Configure { quota_bytes, history_ms }),
+        1 => (configure, raised_limits()).prop_map(|((quota_bytes, history_ms), (request_bytes, operations))| {
+            Command::Configure { quota_bytes, history_ms, request_bytes, operations }
+        }),
         1 => Just(Command::Delete),
         6 => load().prop_map(Command::Load),
         20 => txn(true, 2).prop_map(Command::Txn),

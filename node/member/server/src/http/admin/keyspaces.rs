@@ -2,6 +2,7 @@
 //!
 //! An open store creates `default` at its first use. Until then, these routes show it as an empty keyspace.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use annulus_access::Clients;
@@ -9,12 +10,15 @@ use annulus_api::keyspace::{Keyspace, KeyspaceList, KeyspaceSettings};
 use annulus_api::route::Route;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Refusal, Reply};
+use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{self, Command, Failure, KEYSPACE_LEVEL, Output, Read, Request, Status};
 use annulus_files::units::{write_duration, write_size};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, RequestBody, Response};
-use annulus_types::keyspace::{HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, Settings};
+use annulus_types::keyspace::{
+    HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, REQUEST_BYTES, RequestLimits, Settings, TXN_OPERATIONS,
+};
 use http::Method;
 use http::request::Parts;
 
@@ -59,14 +63,18 @@ pub(crate) async fn handle<R: Router>(
 ) -> Result<Response, Problem> {
     let deadline = deadline(edge, parts.uri.query())?;
     let name: Name = query::segment(Route::AdminKeyspace.parameter(parts.uri.path()))?.parse().map_err(invalid)?;
-    let KeyspaceSettings { quota_bytes, history_ms } = match parts.method {
+    let changes = match parts.method {
         Method::POST | Method::PATCH => from_json(&edge.resources.read_body(body, MAX_BODY_BYTES).await?.0)?,
         _ => KeyspaceSettings::default(),
     };
-    let create = Request::Write(name.clone(), Command::Create(settings(quota_bytes, history_ms)?));
+    let create = Request::Write(name.clone(), Command::Create(settings(edge, changes).await?));
+    let KeyspaceSettings { quota_bytes, history_ms, max_request_bytes: request_bytes, max_txn_ops: operations } =
+        changes;
     let request = match parts.method {
         Method::POST => create.clone(),
-        Method::PATCH => Request::Write(name.clone(), Command::Configure { quota_bytes, history_ms }),
+        Method::PATCH => {
+            Request::Write(name.clone(), Command::Configure { quota_bytes, history_ms, request_bytes, operations })
+        }
         Method::DELETE => Request::Write(name.clone(), Command::Delete),
         _ => Request::Read(name.clone(), Read::Status, Consistency::Linearizable),
     };
@@ -99,7 +107,8 @@ pub(crate) fn is_open<R>(edge: &Edge<R>) -> bool {
 }
 
 /// Checks the ranges, and fills in the defaults.
-fn settings(quota_bytes: Option<u64>, history_ms: Option<u64>) -> Result<Settings, Problem> {
+async fn settings<R: Router>(edge: &Edge<R>, changes: KeyspaceSettings) -> Result<Settings, Problem> {
+    let KeyspaceSettings { quota_bytes, history_ms, max_request_bytes, max_txn_ops } = changes;
     let quota_bytes = quota_bytes.unwrap_or(Settings::default().quota_bytes);
     let history_ms = history_ms.unwrap_or(Settings::default().history_ms);
     if !QUOTA_BYTES.contains(&quota_bytes) {
@@ -110,7 +119,40 @@ fn settings(quota_bytes: Option<u64>, history_ms: Option<u64>) -> Result<Setting
         let [min, max] = [*HISTORY_MS.start(), *HISTORY_MS.end()].map(Duration::from_millis).map(write_duration);
         return Err(invalid(format!("the history must be from {min} to {max}")).with("field", "history_ms"));
     }
-    Ok(Settings { quota_bytes, history_ms })
+    Ok(Settings {
+        quota_bytes,
+        history_ms,
+        requests: request_limits(edge, max_request_bytes, max_txn_ops, true).await?,
+    })
+}
+
+/// Checks limits on requests, and fills in the defaults. Those of a restore need not fit into the memory.
+pub(crate) async fn request_limits<R: Router>(
+    edge: &Edge<R>,
+    bytes: Option<u64>,
+    operations: Option<u64>,
+    must_fit: bool,
+) -> Result<RequestLimits, Problem> {
+    let (limits, most) = (RequestLimits::DEFAULT.with(bytes, operations), edge.resources.limits.largest_requests());
+    let check = |field, what, value, range: RangeInclusive<u64>, most, text: fn(u64) -> String| {
+        let reason = if !range.contains(&value) {
+            format!("the limit on {what} must be from {} to {}", text(*range.start()), text(*range.end()))
+        } else if must_fit && value > most {
+            format!(
+                "with the memory of this member, the limit on {what} can be up to {}; give the members more",
+                text(most)
+            )
+        } else {
+            return Ok(());
+        };
+        Err(invalid(reason).with("field", field))
+    };
+    check("max_request_bytes", "the size of a request", limits.bytes, REQUEST_BYTES, most.bytes, write_size)?;
+    check("max_txn_ops", "operations", limits.operations, TXN_OPERATIONS, most.operations, |count| count.to_string())?;
+    if bytes.or(operations).is_some() {
+        edge.check_level(REQUEST_LIMITS_LEVEL, "a limit on the requests of a keyspace").await?;
+    }
+    Ok(limits)
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Problem {
@@ -153,5 +195,7 @@ fn to_body(status: &Status, id: Option<u64>, partition: PartitionId) -> Keyspace
         history_bytes: status.history_bytes,
         quota_bytes: status.settings.quota_bytes,
         history_ms: status.settings.history_ms,
+        max_request_bytes: status.settings.requests.bytes,
+        max_txn_ops: status.settings.requests.operations,
     }
 }

@@ -6,16 +6,17 @@
 
 use annulus_api::backup::{self as api, KeyspaceLoad, KeyspaceLoadBegin, KeyspaceLoadFinish};
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::Consistency;
+use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
 use annulus_core::partition::keyspace::{
     self, Command, Failure, IMPORT_LEVEL, KEYSPACE_LEVEL, Load, LoadMode, Loaded, Output, Read, Request,
 };
 use annulus_core::partition::restore::LAST_STEP;
+use annulus_core::partition::{Consistency, MAX_VALUE_BYTES};
 use annulus_http::response::empty;
 use annulus_http::{Kind, Problem, RequestBody, Response};
 use annulus_types::keyspace::{HISTORY_MS, MAX_PER_PARTITION, Name, QUOTA_BYTES, Settings};
 use annulus_types::keyspace_record::{Entry, Origin, Row};
-use annulus_types::record::Record;
+use annulus_types::record::{LIST_BYTES, Record};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use tokio::time::Instant;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 use super::records::{page_with_start, read_start};
 use super::shared::{MAX_VERSION, number, problem_of, read_json, submit_when_ready, version_base_above};
 use crate::http::admin::all_partitions::deadline;
+use crate::http::admin::keyspaces::request_limits;
 use crate::http::protocol::json::respond;
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
@@ -40,7 +42,7 @@ pub(super) async fn handle<R: Router>(
 ) -> Result<Response, Problem> {
     let (name, query) = (name.parse::<Name>().map_err(|error| query::invalid("name", error))?, parts.uri.query());
     let load = match parts.method {
-        Method::PUT => begin(read_json(edge, body).await?)?,
+        Method::PUT => begin(edge, read_json(edge, body).await?).await?,
         Method::POST => finish(read_json(edge, body).await?)?,
         _ => {
             let [id, timeout] = query::parameters(query, ["id", "timeout"])?;
@@ -73,7 +75,10 @@ pub(super) async fn write_rows<R: Router>(
         Ok((_, Entry::Row(row))) if is_valid(&row) => Ok(row),
         _ => Err(Problem::new(Kind::MalformedRequest, "a record is not a valid key or lease; nothing was changed")),
     };
-    let rows = records.iter().map(row).collect::<Result<_, _>>()?;
+    let rows = records.iter().map(row).collect::<Result<Vec<_>, _>>()?;
+    if rows.iter().map(Row::bytes).sum::<usize>() > LIST_BYTES + MAX_VALUE_BYTES {
+        edge.check_level(REQUEST_LIMITS_LEVEL, "a value of this size").await?;
+    }
     match state(&name, submit(edge, &name, Load::Rows { id, step, rows }, deadline).await?)?.revision {
         Some(_) => Err(conflict(&name, "another command has finished its restore or import")),
         None => Ok(empty(StatusCode::OK)),
@@ -114,7 +119,8 @@ fn is_valid(row: &Row) -> bool {
     }
 }
 
-fn begin(KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms }: KeyspaceLoadBegin) -> Result<Load, Problem> {
+async fn begin<R: Router>(edge: &Edge<R>, body: KeyspaceLoadBegin) -> Result<Load, Problem> {
+    let KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms, max_request_bytes, max_txn_ops } = body;
     for (field, value, range) in [("quota_bytes", quota_bytes, QUOTA_BYTES), ("history_ms", history_ms, HISTORY_MS)] {
         if !range.contains(&value) {
             let detail = format!("`{field}` must be from {} to {}; nothing was changed", range.start(), range.end());
@@ -128,7 +134,9 @@ fn begin(KeyspaceLoadBegin { restore, mode, quota_bytes, history_ms }: KeyspaceL
         api::LoadMode::Import => LoadMode::Import { replaces: false },
         api::LoadMode::ImportReplace => LoadMode::Import { replaces: true },
     };
-    Ok(Load::Begin { restore, mode, settings: Settings { quota_bytes, history_ms } })
+    let requests =
+        request_limits(edge, max_request_bytes, max_txn_ops, matches!(mode, LoadMode::Import { .. })).await?;
+    Ok(Load::Begin { restore, mode, settings: Settings { quota_bytes, history_ms, requests } })
 }
 
 fn finish(KeyspaceLoadFinish { id, tally, highest_version }: KeyspaceLoadFinish) -> Result<Load, Problem> {

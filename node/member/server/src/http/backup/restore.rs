@@ -17,7 +17,8 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status};
 use annulus_http::response::empty;
 use annulus_http::{Kind, Problem, RequestBody, Response};
-use annulus_types::record::{self, MAX_LIST_BYTES, Record};
+use annulus_types::key::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use annulus_types::record::{self, LIST_BYTES, MAX_LIST_BYTES, Record};
 use futures_util::future::try_join_all;
 use http::StatusCode;
 use tokio::time::Instant;
@@ -122,6 +123,9 @@ pub(super) async fn begin<R: Router>(
     Err(not_empty())
 }
 
+/// Maximum size of a list with keys of `/v1`.
+const MAX_KEYS_LIST_BYTES: usize = LIST_BYTES + MAX_KEY_BYTES + MAX_VALUE_BYTES + 64;
+
 /// Writes a list of records.
 pub(super) async fn load<R: Router>(
     edge: &Edge<R>,
@@ -130,7 +134,9 @@ pub(super) async fn load<R: Router>(
 ) -> Result<Response, Problem> {
     let [id, step, keyspace, timeout] = query::parameters(query, ["id", "step", "keyspace", "timeout"])?;
     let (id, step, deadline) = (number("id", id)?, number("step", step)?, Instant::now() + edge.timeout(timeout)?);
-    let (body, _reservation) = edge.resources.read_body(body, MAX_LIST_BYTES).await?;
+    // Only the values of keyspaces need the whole size of a list.
+    let limit = if keyspace.is_some() { MAX_LIST_BYTES } else { MAX_KEYS_LIST_BYTES };
+    let (body, _reservation) = edge.resources.read_body(body, limit).await?;
     let records = record::decode(body).map_err(|error| Problem::new(Kind::MalformedRequest, error.to_string()))?;
     if let Some(name) = keyspace {
         return keyspace_loads::write_rows(edge, name, id, step, &records, deadline).await;
@@ -139,6 +145,9 @@ pub(super) async fn load<R: Router>(
     for record in records {
         if record.content.as_ref().is_some_and(|content| !(1..=MAX_VERSION).contains(&content.version)) {
             return Err(Problem::new(Kind::MalformedRequest, format!("versions must be from 1 to {MAX_VERSION}")));
+        }
+        if record.content.as_ref().is_some_and(|content| content.value.len() > MAX_VALUE_BYTES) {
+            return Err(Problem::new(Kind::MalformedRequest, record::DecodeError.to_string()));
         }
         lists.entry(map.partition_of(record.key.bytes())).or_default().push(record);
     }

@@ -9,7 +9,8 @@ use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{
-    self, Command, Failure, Header, KEYSPACE_LEVEL, KeyRange, LeaseId, Name, Output, Read, Request, Settings, View,
+    self, Command, Failure, Header, KEYSPACE_LEVEL, KeyRange, LeaseId, Name, Output, Read, Request, RequestLimits,
+    Settings, View,
 };
 use annulus_etcd::messages::ResponseHeader;
 use annulus_etcd::{Code, Format, Message, Status, parse_timeout, success_trailers};
@@ -203,6 +204,15 @@ impl<R: Router> Call<R> {
     pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<(Header, Output), Status> {
         let response = self.submit(Request::Read(self.name.clone(), read, consistency)).await?;
         Ok((response.header, response.result?))
+    }
+
+    /// Returns the limits of the keyspace, as far as the memory of this member allows them.
+    pub(super) async fn request_limits(&self) -> Result<RequestLimits, Status> {
+        let (_, Output::Status(status)) = self.read(Read::Status, Consistency::Stale).await? else {
+            return Err(Status::UNEXPECTED_OUTPUT);
+        };
+        let (wanted, most) = (status.settings.requests, self.edge.resources.limits.largest_requests());
+        Ok(RequestLimits { bytes: wanted.bytes.min(most.bytes), operations: wanted.operations.min(most.operations) })
     }
 
     pub(super) async fn write(&self, command: Command) -> Result<(Header, Output), Status> {

@@ -10,7 +10,6 @@ use annulus_etcd::messages::{AlarmMember, HealthCheckResponse, NO_SPACE};
 use annulus_etcd::{Code, Format, Status};
 use annulus_http::response::{content, json};
 use annulus_http::{Body, Response, Trailers};
-use annulus_types::keyspace::MAX_REQUEST_BYTES;
 use bytes::Bytes;
 use futures_util::stream;
 use http::{StatusCode, Uri};
@@ -34,7 +33,7 @@ const WATCH_CALLS: u32 = 64;
 /// Returns the alarms of a keyspace. It is full if its quota has no room for the largest request, nor for a sixteenth of itself.
 pub(super) fn alarms<R: Router>(edge: &Edge<R>, status: &keyspace::Status) -> Vec<AlarmMember> {
     let quota = status.settings.quota_bytes;
-    let is_full = status.bytes + (MAX_REQUEST_BYTES as u64).min(quota / 16) > quota;
+    let is_full = status.bytes + status.settings.requests.bytes.min(quota / 16) > quota;
     Vec::from_iter(is_full.then(|| AlarmMember { member_id: edge.member().get(), alarm: NO_SPACE }))
 }
 

@@ -25,10 +25,10 @@ pub(super) async fn handle<R: Router>(
     exchange: &Exchange<'_>,
 ) -> Result<Response, Status> {
     let Plan { txn, shape, consistency, memory_bytes } = match method {
-        Method::Range => Plan::range(requests.only().await?),
-        Method::Put => Plan::put(requests.only().await?),
-        Method::DeleteRange => Plan::delete(requests.only().await?),
-        _ => Plan::txn(requests.only().await?),
+        Method::Range => requests.convert(call, |request, _| Plan::range(request)).await,
+        Method::Put => requests.convert(call, |request, _| Plan::put(request)).await,
+        Method::DeleteRange => requests.convert(call, |request, _| Plan::delete(request)).await,
+        _ => requests.convert(call, Plan::txn_within).await,
     }?;
     requests.reserve(memory_bytes)?;
     let is_write = txn.writes();

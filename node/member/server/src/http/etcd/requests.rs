@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
-use annulus_etcd::{Format, MAX_JSON_BYTES, Message, Splitter, Status};
+use annulus_etcd::{Format, MAX_JSON_BYTES, Message, Splitter, Status, is_beyond_limits, max_json_bytes};
 use annulus_http::upload::Pace;
 use annulus_http::{BodyError, Kind, Problem, RequestBody, Reservation};
+use annulus_types::keyspace::RequestLimits;
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
 use tokio::time::timeout_at;
 
+use super::call::Call;
 use super::errors;
 use crate::http::state::resources::Resources;
+use crate::router::Router;
 
 /// The messages from the client.
 pub(super) struct Requests {
@@ -28,6 +31,10 @@ pub(super) struct Requests {
     pace: Option<Pace>,
     /// Limit on the bytes in the splitter.
     limit: usize,
+    /// Those of the keyspace, after a request has exceeded the default ones.
+    raised: Option<RequestLimits>,
+    /// Whether a part of the body was dropped.
+    is_truncated: bool,
 }
 
 impl Requests {
@@ -56,7 +63,18 @@ impl Requests {
 
     fn new(resources: &Arc<Resources>, format: Format, memory: Reservation) -> Self {
         let (resources, splitter) = (Arc::clone(resources), Splitter::new(format));
-        Self { resources, format, body: None, whole: None, splitter, memory, pace: None, limit: MAX_JSON_BYTES }
+        Self {
+            resources,
+            format,
+            body: None,
+            whole: None,
+            splitter,
+            memory,
+            pace: None,
+            limit: MAX_JSON_BYTES,
+            raised: None,
+            is_truncated: false,
+        }
     }
 
     /// Whether the client can send further messages.
@@ -73,6 +91,41 @@ impl Requests {
     pub(super) async fn only<M: Message>(&mut self) -> Result<M, Status> {
         self.receive_only().await?;
         M::read(self.format, self.whole.take().ok_or_else(incomplete)?)
+    }
+
+    /// Like [`Self::receive_only`], within the limits of the keyspace.
+    pub(super) async fn receive_within_limits<R: Router>(&mut self, call: &Call<R>) -> Result<(), Status> {
+        while let Err(status) = self.receive_only().await {
+            Box::pin(self.raise_limits(call, status)).await?;
+        }
+        Ok(())
+    }
+
+    /// Converts the message of a call that has exactly one, within the limits of the keyspace. It must have arrived.
+    pub(super) async fn convert<R: Router, M: Message, T>(
+        &mut self,
+        call: &Call<R>,
+        convert: impl Fn(M, RequestLimits) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        let whole = self.whole.take().ok_or_else(incomplete)?;
+        loop {
+            let limits = self.raised.unwrap_or(RequestLimits::DEFAULT);
+            match M::read_within(self.format, whole.clone(), limits).and_then(|message| convert(message, limits)) {
+                Ok(converted) => return Ok(converted),
+                Err(status) => Box::pin(self.raise_limits(call, status)).await?,
+            }
+        }
+    }
+
+    /// Adopts the limits of the keyspace after a failure. Returns that failure if they can't help.
+    async fn raise_limits<R: Router>(&mut self, call: &Call<R>, status: Status) -> Result<(), Status> {
+        if self.raised.is_some() || self.is_truncated || !is_beyond_limits(&status) {
+            return Err(status);
+        }
+        let limits = *self.raised.insert(call.request_limits().await?);
+        self.limit = max_json_bytes(limits.bytes);
+        self.splitter.raise_limits(limits);
+        Ok(())
     }
 
     /// Reads the whole body of a call that has exactly one message.
@@ -128,6 +181,7 @@ impl Requests {
         };
         match frame.transpose().map_err(unreadable)?.and_then(|frame| frame.into_data().ok()) {
             Some(part) if splitter.buffered() + part.len() > self.limit => {
+                self.is_truncated = true;
                 return Err(errors::of_problem(
                     resources,
                     &Problem::new(Kind::BodyTooLarge, Status::TOO_LARGE.message),

@@ -3,12 +3,13 @@
 use std::rc::Rc;
 
 use annulus_etcd::messages::Empty;
-use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, unimplemented};
+use annulus_etcd::{Code, Format, MAX_JSON_BYTES, Method, Status, max_json_bytes, unimplemented};
 use annulus_http::websocket::Upgrade;
 use annulus_http::{Body, Connection, Exchange, Fault, Kind, Problem, RequestBody, Response, upload};
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::request::Parts;
 use http::{Request, Version};
+use hyper::body::Body as _;
 
 use super::call::Call;
 use super::credentials::Credentials;
@@ -94,6 +95,15 @@ impl<R: Router> Received<'_, R> {
         };
         let is_tls = credentials.gate.is_tls();
         let call = Call::start(edge, keyspace, credentials, format, &self.parts.headers).await?;
+        if matches!(method, Method::Range | Method::Put | Method::DeleteRange | Method::Txn) {
+            let is_large = self.body.as_ref().is_some_and(|body| body.size_hint().lower() > MAX_JSON_BYTES as u64);
+            let limit =
+                if is_large { max_json_bytes(Box::pin(call.request_limits()).await?.bytes) } else { MAX_JSON_BYTES };
+            let mut requests = self.requests(limit).await?;
+            requests.receive_within_limits(&call).await?;
+            exchange.take_turn().await;
+            return kv::handle(&call, self.visit, method, &mut requests, exchange).await;
+        }
         let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
         let mut requests = self.requests(limit).await?;
         // The long calls have small responses, and a limit of their own.
@@ -101,11 +111,8 @@ impl<R: Router> Received<'_, R> {
             requests.receive_only().await?;
             exchange.take_turn().await;
         }
+        // Boxed, because a future is as large as its largest handler.
         match method {
-            Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
-                kv::handle(&call, self.visit, method, &mut requests, exchange).await
-            }
-            // The rarer handlers are boxed, because a future is as large as its largest one.
             Method::Watch => Box::pin(watch::session::handle(call, requests, &self.parts.headers)).await,
             _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
         }

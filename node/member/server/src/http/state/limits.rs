@@ -5,6 +5,7 @@ use std::time::Duration;
 use annulus_core::map::MAX_MEMBERS;
 use annulus_core::partition::DEFAULT_MAX_VALUE_BYTES;
 use annulus_http::Timeouts;
+use annulus_types::keyspace::RequestLimits;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::budgets::Budgets;
@@ -137,6 +138,13 @@ impl Limits {
     /// Sets the number of client connections. At most half of them can wait for locks, so that holders can still connect.
     pub(crate) fn with_max_connections(self, max_connections: usize) -> Self {
         Self { max_connections, max_lock_waits: max_connections.div_ceil(2), ..self }
+    }
+
+    /// Returns the highest limits of a keyspace that the memory for bodies allows. A request as JSON takes up to three quarters of it,
+    /// and the decoded operations of a transaction take up to half.
+    pub(crate) fn largest_requests(&self) -> RequestLimits {
+        let (bodies, RequestLimits { bytes, operations }) = (self.max_bytes_in_flight as u64, RequestLimits::DEFAULT);
+        RequestLimits { bytes: (bodies / 4).max(bytes), operations: (bodies / 6144).max(operations) }
     }
 
     pub(crate) fn timeouts(&self) -> Timeouts {
