@@ -10,6 +10,7 @@ import (
 	"errors"
 	"io"
 	"math/big"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -53,8 +54,12 @@ func (s secured) config(certificates ...tls.Certificate) clientv3.Config {
 	return clientv3.Config{Endpoints: s.store.Addresses()[:1], TLS: &tls.Config{RootCAs: roots, Certificates: certificates}}
 }
 
-// withCertificate connects with a new certificate of the store's CA.
 func (s secured) withCertificate(commonName string, uris ...*url.URL) *clientv3.Client {
+	return connect(s.T, s.config(s.certificate(commonName, uris...)))
+}
+
+// certificate returns a new certificate of the store's CA.
+func (s secured) certificate(commonName string, uris ...*url.URL) tls.Certificate {
 	ca := must(tls.LoadX509KeyPair(filepath.Join(s.folder, "ca.crt"), filepath.Join(s.folder, "ca.key")))
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
@@ -62,7 +67,7 @@ func (s secured) withCertificate(commonName string, uris ...*url.URL) *clientv3.
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
 	signed := must(x509.CreateCertificate(rand.Reader, template, ca.Leaf, key.Public(), ca.PrivateKey))
-	return connect(s.T, s.config(tls.Certificate{Certificate: [][]byte{signed}, PrivateKey: key}))
+	return tls.Certificate{Certificate: [][]byte{signed}, PrivateKey: key}
 }
 
 func failure[T any](_ T, err error) error {
@@ -152,6 +157,14 @@ func TestTheImportedRolesOfAnEtcdGiveTheSameRights(t *testing.T) {
 		}
 	}
 	check(t, concurrency.NewMutex(must(concurrency.NewSession(node)), "/rw/lock").Lock(ctx))
+
+	for name, sees := range map[string]bool{"node": false, "programs": true} {
+		web := http.Client{Transport: &http.Transport{TLSClientConfig: s.config(s.certificate(name)).TLS}}
+		response := must(web.Get("https://" + s.store.Addresses()[0] + "/v1/audit?keyspace=default&key=/secret"))
+		if check(t, response.Body.Close()); (response.StatusCode != http.StatusForbidden) != sees {
+			t.Errorf("the audit of another prefix for %s: %s", name, response.Status)
+		}
+	}
 
 	events := node.Watch(ctx, "/r/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-events

@@ -42,7 +42,7 @@ pub(crate) async fn open(path: &Path, progress: &Progress) -> Result<(Snapshot<F
     Ok((snapshot, needs))
 }
 
-/// The file does not have the settings of its etcd, so the largest key and the largest revision stand for them.
+/// The file does not have the settings of its etcd, so this uses the largest key and the largest revision.
 fn measure(mut snapshot: Snapshot<File>) -> Result<(Snapshot<File>, Needs), Error> {
     let mut needs = Needs { quota_bytes: snapshot.lease_ttls_s().len() as u64 * OVERHEAD_BYTES, ..Needs::default() };
     let (mut revision, mut puts) = (0, 0);

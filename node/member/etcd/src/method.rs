@@ -111,7 +111,7 @@ impl Method {
 
     /// Returns an error as the client must get it.
     ///
-    /// etcd's clients resume a stream, and repeat a read or a change of a lease, only after `Unavailable`. They repeat no other write, so
+    /// etcd's clients resume a stream, and repeat a read or a change of a lease, only after `Unavailable`. By default they repeat no write of keys, so
     /// those keep `ResourceExhausted`, which implies that nothing was changed. So does a single call in JSON, whose status is then 429.
     pub fn report(self, format: Format, status: Status) -> Status {
         let writes_keys = matches!(self, Self::Put | Self::Txn | Self::DeleteRange | Self::Compact)

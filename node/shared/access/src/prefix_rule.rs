@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::rule::{Grant, Subject, validate_subjects};
 
-/// The user that stands for every client certificate, except those of members, the operator and StorageKeyspace resources. Only a
+/// The user that matches every client certificate, except those of members, the operator and StorageKeyspace resources. Only a
 /// [`PrefixRule`] can name it.
 pub const ALL_CERTIFICATES: &str = "system:certificates";
 

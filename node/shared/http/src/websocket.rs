@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::frame::Frame;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
@@ -26,6 +26,8 @@ use crate::response::Response;
 
 /// Largest message of a client.
 const MAX_MESSAGE_BYTES: usize = 128 * 1024;
+/// Time for the client to confirm the end.
+const LINGER: Duration = Duration::from_secs(2);
 /// Sizes of the buffers, which a connection keeps while it is idle.
 const READ_BYTES: usize = 1024;
 const FRAME_BYTES: usize = 16 * 1024;
@@ -82,7 +84,7 @@ async fn relay(
     // Reading a ping adds a pong to this buffer.
     let config = config.max_write_buffer_size(4 * FRAME_BYTES);
     let (mut writer, mut reader) = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await.split();
-    let reading = async {
+    let mut reading = pin!(async {
         while let Some(message) = reader.next().await.transpose()? {
             if message.is_text() || message.is_binary() {
                 // If the handler has ended, its last line has the reason.
@@ -90,7 +92,7 @@ async fn relay(
             }
         }
         Ok(())
-    };
+    });
     let writing = async {
         let mut is_within_line = false;
         while let Some(Part { mut bytes, .. }) = parts.recv().await {
@@ -101,10 +103,20 @@ async fn relay(
         }
         send(&mut writer, Message::Close(None), &patience, write_timeout).await
     };
-    tokio::select! {
-        ended = reading => ended,
-        ended = writing => ended,
+    let read = tokio::select! {
+        read = &mut reading => read,
+        written = writing => {
+            written?;
+            // Unread messages would cause a reset, which can destroy the last line.
+            return timeout(LINGER, reading).await.unwrap_or(Ok(()));
+        }
+    };
+    if let Err(Error::Capacity(_)) = read {
+        let reason = format!("a message can have at most {MAX_MESSAGE_BYTES} bytes").into();
+        let close = Message::Close(Some(CloseFrame { code: CloseCode::Size, reason }));
+        send(&mut writer, close, &patience, write_timeout).await?;
     }
+    read
 }
 
 /// Removes the next frame from a part. The frame ends its message at a line break, which it omits.

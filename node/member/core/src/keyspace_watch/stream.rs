@@ -43,6 +43,8 @@ pub struct Stream {
     turn: WatchId,
     large: Option<LargeRevision>,
     late_start: Option<Box<LateStart>>,
+    /// The creation of that watch. After this response, some clients resume at its revision.
+    unsent: Option<Response>,
     call: CallState,
     /// Failed reads of the history since the last successful one.
     failures: usize,
@@ -117,6 +119,7 @@ impl Stream {
             turn: WatchId::MAX,
             large: None,
             late_start: None,
+            unsent: None,
             call: CallState::None,
             failures: 0,
         }
@@ -164,6 +167,9 @@ impl Stream {
 
     /// Takes one step. `reserve` gets the size of the events to send. If it returns `false`, the stream pauses and reads them again.
     pub fn next(&mut self, feed: &mut Feed, map: &Map, reserve: &mut dyn FnMut(usize) -> bool) -> Next {
+        if let Some(created) = self.unsent.take_if(|_| self.late_start.is_none() || feed.has_ended()) {
+            return Next::Send(created);
+        }
         if let Some(compacted) = feed.replaced_at {
             let watch = self.watches.keys().next().copied();
             return watch.map_or(Next::End(Ending::Replaced), |watch| self.compact(feed, watch, compacted));
@@ -266,10 +272,11 @@ impl Stream {
         match request {
             Request::Create(create) => {
                 self.places -= create.places();
-                Some(match self.create(feed, map, create) {
+                self.unsent = Some(match self.create(feed, map, create) {
                     Ok(watch) => Response::Created { watch, revision },
                     Err(reason) => Response::Rejected { reason, revision },
-                })
+                });
+                self.unsent.take_if(|_| self.late_start.is_none())
             }
             Request::Reject(reason) => Some(Response::Rejected { reason, revision }),
             Request::Cancel(watch) => self.uses(watch).then(|| {

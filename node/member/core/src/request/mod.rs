@@ -168,7 +168,9 @@ impl Operation {
         match self {
             Self::Lock(command) => !matches!(command, lock::Command::Acquire(_)),
             Self::Moment(request) => !matches!(request, moment::Request::Read(_)),
-            Self::Keyspace(Request::Write(_, Command::KeepAlive(_)) | Request::Read(_, Read::Status, _))
+            Self::Keyspace(
+                Request::Write(_, Command::KeepAlive(_)) | Request::Read(_, Read::Status | Read::Attached { .. }, _),
+            )
             | Self::Txn(txn::Command::Finish(_) | txn::Command::Probe(_))
             | Self::ReadMap { .. }
             | Self::ChangeMap(_)

@@ -115,6 +115,18 @@ fn a_prefix_gives_neither_the_whole_keyspace_nor_a_second_one() {
 }
 
 #[test]
+fn an_older_client_that_deletes_a_rule_also_deletes_its_prefixes() {
+    let before = [("a".to_owned(), rule("alice", "shop", &[Can::Read]))].into();
+    let prefixes = ["a", "b"].map(|name| (name.to_owned(), prefix_rule("alice", "shop", "own/")));
+    for (sent, kept) in [(None, 2), (Some([].into()), 1)] {
+        let mut after = FullPolicy::default();
+        after.keyspace_rules = sent;
+        after.inherit_prefix_rules((&Policy::default(), &before), prefixes.clone().into());
+        assert_eq!(after.prefix_rules.unwrap().len(), kept);
+    }
+}
+
+#[test]
 fn the_rule_for_all_certificates_adds_only_to_its_own_keyspace() {
     let rules = [(ALL_CERTIFICATES, "shop", "all/"), ("alice", "shop", "own/"), ("bob", "bank", "own/")];
     let index = RuleIndex::default().with_prefixes(&rules.map(|(user, name, prefix)| prefix_rule(user, name, prefix)));

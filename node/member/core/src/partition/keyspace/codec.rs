@@ -85,6 +85,7 @@ encodings! {
         10 => Size,
         11 => KeysByRevision(view: View, from: Position),
         12 => LeaseRows { id: u64, from: Bytes },
+        13 => Attached { lease: LeaseId, from: Bytes },
     }
     struct ChangesQuery { id: u64, from: Position, range: KeyRange, with_previous: bool, max_bytes: u32, waits: bool }
 

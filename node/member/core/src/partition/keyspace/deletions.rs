@@ -170,8 +170,11 @@ pub(super) fn check_unchanged(
         Ok(true)
     })?;
     for (key, head) in recent {
+        let read_ahead = |_: &Error| records.read_history_ahead(&key, &to, before);
         // The revision of a key without a change is 0.
-        if records.head_before(&key, head, before, &mut budget)?.position.revision >= since.max(1) {
+        if records.head_before(&key, head, before, &mut budget).inspect_err(read_ahead)?.position.revision
+            >= since.max(1)
+        {
             return Err(Failure::Compacted.into());
         }
     }

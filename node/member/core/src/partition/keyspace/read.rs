@@ -144,7 +144,7 @@ impl Records<'_> {
     }
 
     /// Reads ahead for the next keys that have changed since a position. Each would otherwise need its own attempt.
-    fn read_history_ahead(&self, from: &[u8], to: &[u8], before: Position) {
+    pub(super) fn read_history_ahead(&self, from: &[u8], to: &[u8], before: Position) {
         let mut budget = Budget(HISTORY_AHEAD_WORK);
         let _ = self.scan(&head_key(self.id, from), to, |key, mut record| {
             let _ = self.head_before(key, take(&mut record)?, before, &mut budget);

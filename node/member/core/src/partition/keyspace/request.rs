@@ -99,7 +99,7 @@ pub enum Read {
     /// [`IMPORT_LEVEL`].
     Loaded { id: u64, from: Bytes },
     /// Returns `Output::Page` without items if the first keys of the range have no change from the revision `since` up to the view.
-    /// Fails with `Failure::Compacted` if they may have one. This read and the next three need format level 16.
+    /// Fails with `Failure::Compacted` if they may have one. This read and the following ones need format level 16.
     Unchanged { view: View, range: KeyRange, since: u64 },
     /// Returns `Output::Status` as soon as no revision is unfinished, so that the sizes are those of the revision.
     Size,
@@ -107,6 +107,9 @@ pub enum Read {
     KeysByRevision(View, Position),
     /// Returns `Output::Rows` with a page of the leases of the keyspace that has this id. The first page starts at no bytes.
     LeaseRows { id: u64, from: Bytes },
+    /// Returns `Output::Page` with the keys of a lease, without their heads. Unlike `Lease`, it does not wait for an unfinished
+    /// revision, so it is only for checks of rights.
+    Attached { lease: LeaseId, from: Bytes },
 }
 
 /// A transaction. A single range, put or delete is a transaction without comparisons.

@@ -7,7 +7,7 @@ use crate::partition::keyspace::deletions::check_unchanged;
 use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::dump::{keys_by_revision, lease_rows};
 use crate::partition::keyspace::loaded::loaded_rows;
-use crate::partition::keyspace::model::{Position, View};
+use crate::partition::keyspace::model::{Item, LeaseId, Position, View};
 use crate::partition::keyspace::plan::{Plan, Stop, view_of};
 use crate::partition::keyspace::read::{Budget, LOOKUP_WORK, Records, Room};
 use crate::partition::keyspace::request::{ChangesQuery, Read, Scan, Txn};
@@ -51,7 +51,7 @@ pub(crate) fn read(
             }
             Read::Lease { lease: id, keys_from } => {
                 let lease = records.lease(*id)?.ok_or(Failure::LeaseNotFound)?;
-                let page = |from| records.attached(*id, from, &mut Budget(PAGE_BYTES), |bytes| bytes + 64);
+                let page = |from| attached_page(records, *id, from);
                 let (keys, next) = keys_from.as_deref().map(page).transpose()?.unwrap_or_default();
                 let remaining_ms = lease.end_ms(keyspace, elected_ms).saturating_sub(clock_ms);
                 Output::Lease { ttl_ms: lease.ttl_ms, remaining_ms: remaining_ms.min(lease.ttl_ms), keys, next }
@@ -64,6 +64,11 @@ pub(crate) fn read(
             Read::KeysByRevision(view, from) => Output::Changes(keys_by_revision(records, *from, view.before)?),
             Read::LeaseRows { id, .. } if *id != keyspace.id => return Err(Failure::Replaced.into()),
             Read::LeaseRows { from, .. } => lease_rows(records, from)?,
+            Read::Attached { lease, from } => {
+                let (keys, next) = attached_page(records, *lease, from)?;
+                let items = keys.into_iter().map(|key| Item { key, ..Item::default() }).collect();
+                Output::Page(Page { items, next, ..Page::default() })
+            }
             Read::Loaded { .. } => unreachable!("a load is not an active keyspace"),
         })
     })
@@ -109,6 +114,10 @@ fn respond(
     };
     let result = Stop::split(read(Records { table, id: keyspace.id }, keyspace))?;
     Ok(Response { header: keyspace.header(), result })
+}
+
+fn attached_page(records: Records<'_>, lease: LeaseId, from: &[u8]) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {
+    records.attached(lease, from, &mut Budget(PAGE_BYTES), |bytes| bytes + 64)
 }
 
 fn check_view(keyspace: &Keyspace, view: &View, reads_keys: bool) -> Result<(), Failure> {

@@ -161,6 +161,7 @@ fn read() -> BoxedStrategy<Read> {
         (number(), key()).prop_map(|(id, from)| Read::Loaded { id, from }),
         (view(), scan(), number()).prop_map(|(view, scan, since)| Read::Unchanged { view, range: scan.range, since }),
         Just(Read::Size),
+        (lease(), key()).prop_map(|(lease, from)| Read::Attached { lease, from }),
         (view(), position()).prop_map(|(view, from)| Read::KeysByRevision(view, from)),
         (number(), key()).prop_map(|(id, from)| Read::LeaseRows { id, from }),
     ]

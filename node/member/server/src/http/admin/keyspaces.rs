@@ -139,7 +139,7 @@ pub(crate) async fn request_limits<R: Router>(
             format!("the limit on {what} must be from {} to {}", text(*range.start()), text(*range.end()))
         } else if must_fit && value > most {
             format!(
-                "with the memory of this member, the limit on {what} can be up to {}; give the members more",
+                "with the memory of this member, the limit on {what} can be up to {}; give the members more memory",
                 text(most)
             )
         } else {

@@ -143,11 +143,11 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
     full.validate_limits_and_audit().map_err(|error| invalid(error.0))?;
     if document::has_parts(current.record.document()) {
         let replaced = decode(current.record.document())?;
+        if full.prefix_rules.is_none() {
+            full.inherit_prefix_rules((&replaced.policy, &replaced.keyspace_rules), replaced.prefix_rules);
+        }
         if full.keyspace_rules.is_none() {
             full.inherit_keyspace_rules(&replaced.policy, replaced.keyspace_rules);
-        }
-        if full.prefix_rules.is_none() {
-            full.inherit_prefix_rules(&replaced.policy, replaced.prefix_rules);
         }
         full.limits.get_or_insert(replaced.limits);
         full.audit.get_or_insert(replaced.audit);

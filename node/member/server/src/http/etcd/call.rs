@@ -18,7 +18,7 @@ use annulus_http::response::content;
 use annulus_http::server::MAX_STREAMS;
 use annulus_http::{Body, Problem, Response, Trailers};
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::{TryStreamExt, stream};
 use http::header::{HeaderMap, HeaderName};
 use tokio::time::{Instant, sleep};
 use twox_hash::XxHash3_64;
@@ -41,6 +41,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A call that requires a leader tolerates an election of this number of checks.
 const LEADER_CHECKS: u32 = 40;
 const LEADER_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of leases of one request whose keys are read at the same time.
+const LEASE_CHECKS: usize = 16;
 /// Time for which a read that needs no leader waits for one.
 const OPTIONAL_LEADER_WAIT: Duration = Duration::from_secs(1);
 
@@ -153,7 +155,8 @@ impl<R: Router> Call<R> {
         }
         if let Some(rights) = &self.prefixes {
             let leases = prefixes::check(rights, &request).ok_or_else(|| self.forbid_key())?;
-            Box::pin(try_join_all(leases.into_iter().map(|lease| self.check_lease(rights, lease)))).await?;
+            let leases = stream::iter(leases.into_iter().map(Ok));
+            Box::pin(leases.try_for_each_concurrent(LEASE_CHECKS, |lease| self.check_lease(rights, lease))).await?;
         }
         let copy =
             (self.creates || matches!(request, Request::Read(_, _, Consistency::Stale))).then(|| request.clone());
@@ -183,15 +186,16 @@ impl<R: Router> Call<R> {
 
     /// Checks that the caller may write the keys that are attached to a lease.
     async fn check_lease(&self, rights: &Rights, lease: LeaseId) -> Result<(), Status> {
-        let mut keys_from = Some(Bytes::new());
-        while keys_from.is_some() {
-            let request = Request::Read(self.name.clone(), Read::Lease { lease, keys_from }, Consistency::Linearizable);
-            keys_from = match self.send(request, self.timeout()).await?.result {
-                Ok(Output::Lease { keys, next, .. }) if keys.iter().all(|key| rights.allows(Can::Write, key)) => next,
-                Ok(_) => return Err(self.forbid_key()),
-                Err(Failure::LeaseNotFound) => None,
-                Err(failure) => return Err(failure.into()),
+        let mut rest = Some(Bytes::new());
+        while let Some(from) = rest {
+            let request = Request::Read(self.name.clone(), Read::Attached { lease, from }, Consistency::Linearizable);
+            let Output::Page(page) = self.send(request, self.timeout()).await?.result? else {
+                return Err(Status::UNEXPECTED_OUTPUT);
             };
+            if !page.items.iter().all(|item| rights.allows(Can::Write, &item.key)) {
+                return Err(self.forbid_key());
+            }
+            rest = page.next;
         }
         Ok(())
     }

@@ -20,8 +20,8 @@ use super::reader::Reader;
 use super::responses::{self, Responses};
 use crate::router::Router;
 
-/// Memory for a page and for the unsent part of the file, without the largest value.
-const WORKING_BYTES: usize = 4 * PAGE_BYTES;
+/// Memory for a page and for the unsent part of the file. A value above the default limit needs more.
+const WORKING_BYTES: usize = 10 * PAGE_BYTES;
 /// Memory of one lease in [`Transfer::lease_ttls_s`].
 const LEASE_BYTES: usize = 32;
 /// The writer keeps about 64 bytes for each 128 KiB of the file.
@@ -35,25 +35,26 @@ struct Transfer<R> {
     writer: Writer,
     /// By the ids as unsigned numbers, which is their order in the file.
     lease_ttls_s: BTreeMap<u64, u64>,
+    /// Memory for the leases and for the writer's index.
+    kept_bytes: usize,
 }
 
 /// Starts a snapshot with all writes that were acknowledged before the call.
 pub(super) async fn handle<R: Router>(call: Call<R>) -> Result<Response, Status> {
     call.edge.check_level(ETCD_SNAPSHOT_LEVEL, "a snapshot").await.map_err(|problem| call.problem(&problem))?;
     let mut reader = Reader::new(&call, Linearizable);
-    // That value is in its page, and once more in the file.
-    let working_bytes = WORKING_BYTES + 2 * call.request_limits().await?.bytes as usize;
-    reader.reserve(working_bytes).await?;
+    reader.reserve(WORKING_BYTES).await?;
     let (header, Output::Status(status)) = call.read(Read::Size, Linearizable).await? else {
         return Err(Status::UNEXPECTED_OUTPUT);
     };
-    let lease_ttls_s = read_leases(&call, header.id, async |bytes| reader.reserve(working_bytes + bytes).await).await?;
+    let lease_ttls_s = read_leases(&call, &mut reader, header.id).await?;
     let leases = status.leases + lease_ttls_s.len() as u64;
     let writer =
         Writer::new(header.revision, Bounds { keys: status.keys, content_bytes: status.content_bytes(), leases });
     let index_bytes = (writer.remaining_bytes() / FILE_BYTES_PER_BYTE) as usize;
-    reader.reserve(working_bytes + lease_ttls_s.len() * LEASE_BYTES + index_bytes).await?;
-    let transfer = Transfer { call: call.clone(), reader, header, writer, lease_ttls_s };
+    let kept_bytes = lease_ttls_s.len() * LEASE_BYTES + index_bytes;
+    reader.reserve(kept_bytes + WORKING_BYTES).await?;
+    let transfer = Transfer { call: call.clone(), reader, header, writer, lease_ttls_s, kept_bytes };
     responses::stream(&call, |responses| async move {
         let keyspace = transfer.call.name.clone();
         transfer.run(&responses).await.inspect_err(|error| tracing::warn!(%keyspace, %error, "a snapshot was aborted"))
@@ -61,11 +62,7 @@ pub(super) async fn handle<R: Router>(call: Call<R>) -> Result<Response, Status>
 }
 
 /// Leases have no history, so these can be a little newer than the keys.
-async fn read_leases<R: Router>(
-    call: &Call<R>,
-    id: u64,
-    mut reserve: impl AsyncFnMut(usize) -> Result<(), Status>,
-) -> Result<BTreeMap<u64, u64>, Status> {
+async fn read_leases<R: Router>(call: &Call<R>, reader: &mut Reader<R>, id: u64) -> Result<BTreeMap<u64, u64>, Status> {
     let (mut ttls_s, mut rest) = (BTreeMap::new(), Some(Bytes::new()));
     while let Some(from) = rest {
         let (_, Output::Rows { rows, next }) = call.read(Read::LeaseRows { id, from }, Linearizable).await? else {
@@ -75,7 +72,7 @@ async fn read_leases<R: Router>(
             let Row::Lease { lease, ttl_ms: Some(ttl_ms) } = row else { return Err(Status::UNEXPECTED_OUTPUT) };
             ttls_s.insert(lease.cast_unsigned(), ttl_ms.div_ceil(1000));
         }
-        reserve(ttls_s.len() * LEASE_BYTES).await?;
+        reader.reserve(WORKING_BYTES + ttls_s.len() * LEASE_BYTES).await?;
         rest = next;
     }
     Ok(ttls_s)
@@ -92,6 +89,7 @@ impl<R: Router> Transfer<R> {
                 return Err(Status::UNEXPECTED_OUTPUT);
             };
             for Event { item, .. } in events {
+                self.reader.reserve(self.kept_bytes + 2 * item.value.len()).await?;
                 self.add_key(item).map_err(internal)?;
                 self.send(responses).await?;
             }

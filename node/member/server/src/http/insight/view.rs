@@ -3,7 +3,9 @@
 //! An administrator sees all names, because it can read every key through a backup. Other callers see the keys that they may read, the
 //! locks that they may inspect, and their own keyspace, each with the client that uses it.
 
-use annulus_access::{Can, MemberTlsStep};
+use std::sync::Arc;
+
+use annulus_access::{Can, MemberTlsStep, Rights};
 use annulus_http::Problem;
 use annulus_types::keyspace;
 use bytes::Bytes;
@@ -17,6 +19,8 @@ pub(super) struct View<'a> {
     pub(super) caller: &'a Caller,
     pub(super) policy: &'a InEffect,
     pub(super) own_keyspace: Option<keyspace::Name>,
+    /// Set if it sees only some keys of that keyspace.
+    prefixes: Option<Arc<Rights>>,
     pub(super) sees_all: bool,
 }
 
@@ -25,13 +29,16 @@ impl<'a> View<'a> {
         let (caller, policy) = (visit.caller(), visit.policy());
         // While the admin port is open, every client of an open store is an administrator.
         let sees_all = caller.is_admin() || (caller.is_unrestricted() && policy.tls.members != MemberTlsStep::Required);
-        Self { caller, policy, own_keyspace: caller.keyspace().ok().map(|access| access.name), sees_all }
+        let (own_keyspace, prefixes) = caller.keyspace().ok().map(|access| (access.name, access.prefixes)).unzip();
+        Self { caller, policy, own_keyspace, prefixes: prefixes.flatten().filter(|_| !sees_all), sees_all }
     }
 
     pub(super) fn sees_key(&self, keyspace: Option<&str>, key: &[u8]) -> bool {
         keyspace.map_or_else(
             || self.sees_all || self.caller.may(Can::Read, key),
-            |name| self.sees_keyspace(name.as_bytes()),
+            |name| {
+                self.sees_keyspace(name.as_bytes()) && self.prefixes.as_ref().is_none_or(|it| it.allows(Can::Read, key))
+            },
         )
     }
 

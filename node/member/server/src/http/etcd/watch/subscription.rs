@@ -4,11 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus_core::keyspace_watch::{self, Next, Pass, Response, Stream};
+use annulus_core::lane::Reply;
 use annulus_core::partition::Consistency;
-use annulus_core::partition::keyspace::{Event, Header, Output, Read};
+use annulus_core::partition::keyspace::{Event, Header, Read};
 use annulus_core::time::Instant;
 use annulus_etcd::messages::ResponseHeader;
 use annulus_etcd::{Code, Status};
+use annulus_types::keyspace::MAX_REQUEST_BYTES;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -18,6 +20,8 @@ use crate::router::Router;
 
 /// Pause after a failed request, and between attempts to reserve memory.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
+/// A batch can end with a value and a previous value of the largest size.
+const REPLY_BYTES: usize = 2 * (BATCH_BYTES as usize + MAX_REQUEST_BYTES);
 
 /// A stream in its feed. Dropping it ends its watches.
 pub(crate) struct Subscription<R> {
@@ -26,7 +30,7 @@ pub(crate) struct Subscription<R> {
     pub(super) wake: Rc<Notify>,
     shared: Rc<SharedFeed>,
     started: Instant,
-    /// A batch can end with a value and a previous value of the largest size.
+    /// The memory for the next reply. It grows after a reply with values above the default limit.
     max_reply_bytes: usize,
 }
 
@@ -40,18 +44,15 @@ impl<R> Drop for Subscription<R> {
 impl<R: Router> Subscription<R> {
     /// Starts a stream without watches.
     pub(crate) async fn start(call: &Call<R>) -> Result<Self, Status> {
-        let (header, output) =
-            call.read(Read::Status, Consistency::Linearizable).await.map_err(|status| match status {
-                status if status == Status::NO_LEADER => no_leader(call),
-                status => status,
-            })?;
-        let Output::Status(status) = output else { return Err(Status::UNEXPECTED_OUTPUT) };
-        let (edge, max_reply_bytes) =
-            (&call.edge, 2 * (BATCH_BYTES as usize + status.settings.requests.bytes as usize));
+        let (header, _) = call.read(Read::Status, Consistency::Linearizable).await.map_err(|status| match status {
+            status if status == Status::NO_LEADER => no_leader(call),
+            status => status,
+        })?;
+        let edge = &call.edge;
         let shared = edge.keyspace_feeds.join(&edge.router, &edge.resources, edge.member(), &call.name, header);
         let (stream, wake) = (Stream::new(&mut shared.feed.borrow_mut()), Rc::new(Notify::new()));
         shared.streams.borrow_mut().insert(stream.id(), Rc::clone(&wake));
-        Ok(Self { stream, call: call.clone(), wake, started: shared.clock.now(), shared, max_reply_bytes })
+        Ok(Self { stream, call: call.clone(), wake, started: shared.clock.now(), shared, max_reply_bytes: REPLY_BYTES })
     }
 
     /// Returns the header for a response.
@@ -97,7 +98,10 @@ impl<R: Router> Subscription<R> {
         let (router, resources) = (&*self.call.edge.router, &self.call.edge.resources);
         let _memory =
             if call.to.is_some() { Some(resources.watches.replies.take(self.max_reply_bytes).await) } else { None };
-        let reply = send(router, call, resources.limits.watches.poll_timeout).await;
+        let mut reply = send(router, call, resources.limits.watches.poll_timeout).await;
+        if let Reply::Keyspace(response) = &mut reply {
+            response.visit_values(|value| self.max_reply_bytes = self.max_reply_bytes.max(2 * value.len()));
+        }
         self.stream.called(&mut self.shared.feed.borrow_mut(), reply);
         self.shared.wake();
     }
