@@ -115,6 +115,18 @@ spec:
                           maximum: 1024.0
                           minimum: 0.0
                           type: integer
+                        maxRequestSize:
+                          description: 'Highest maxRequestSize of a keyspace. Default: 1536Ki.'
+                          maxLength: 32
+                          pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
+                          type: string
+                        maxTxnOps:
+                          description: 'Highest maxTxnOps of a keyspace. Default: 128. Range: 128 to 10000.'
+                          format: uint16
+                          maximum: 10000.0
+                          minimum: 128.0
+                          nullable: true
+                          type: integer
                         quota:
                           default: 4Gi
                           description: 'Maximum sum of their quotas. Default: 4Gi.'

@@ -78,8 +78,20 @@ spec:
                 maxLength: 32
                 pattern: ^[0-9]+(ms|s|m|h|d)$
                 type: string
+              maxRequestSize:
+                description: 'Limit on the size of a request, like --max-request-bytes of etcd. Default: 1536Ki. Range: 1536Ki to 32Mi.'
+                maxLength: 32
+                pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
+                type: string
+              maxTxnOps:
+                description: 'Limit on the operations of a transaction, like --max-txn-ops of etcd. Default: 128. Range: 128 to 10000.'
+                format: uint16
+                maximum: 10000.0
+                minimum: 128.0
+                nullable: true
+                type: integer
               quota:
-                description: 'Limit on the size of the current keys and values. A quota below that size deletes no keys. Default: 1Gi. Range: 1Mi to 8Gi.'
+                description: 'Limit on the size of the current keys and values. A quota below that size deletes no keys. Default: 1Gi. Range: 1Mi to 64Gi.'
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                 type: string

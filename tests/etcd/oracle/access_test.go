@@ -37,7 +37,6 @@ func newSecured(t *testing.T) secured {
 	s := secured{T: t, folder: t.TempDir()}
 	s.store = must(servers.StartSecured(s.folder))
 	s.store.StopAfter(t)
-	check(t, s.store.Run(0, "keyspaces", "create", "default"))
 	s.owner = s.withCertificate("programs")
 	return s
 }

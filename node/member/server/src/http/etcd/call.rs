@@ -7,6 +7,7 @@ use std::time::Duration;
 use annulus_access::{Can, Rights};
 use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{
     self, Command, Failure, Header, KEYSPACE_LEVEL, KeyRange, LeaseId, Name, Output, Read, Request, RequestLimits,
@@ -212,6 +213,9 @@ impl<R: Router> Call<R> {
 
     /// Returns the limits of the keyspace, as far as the memory of this member allows them.
     pub(super) async fn request_limits(&self) -> Result<RequestLimits, Status> {
+        if self.edge.router.map().is_none_or(|map| map.level < REQUEST_LIMITS_LEVEL) {
+            return Ok(RequestLimits::DEFAULT);
+        }
         let (_, Output::Status(status)) = self.read(Read::Status, Consistency::Stale).await? else {
             return Err(Status::UNEXPECTED_OUTPUT);
         };
