@@ -55,7 +55,8 @@ func TestSidecarKeepsStreamsAndLeasesWhileMembersFail(t *testing.T) {
 		}
 		return failures
 	}
-	for _, member := range store.Members {
+	// The first member stops last, because a new sidecar needs it to find the others.
+	for _, member := range slices.Backward(store.Members) {
 		stopped := make(chan error)
 		go func() { stopped <- member.Signal(syscall.SIGTERM); stopped <- member.Wait() }()
 		failures := write(time.Second)
