@@ -82,8 +82,7 @@ func TestAMemberServesTheRevisionsOfItsEvents(t *testing.T) {
 }
 
 func TestTenThousandLeasesAndWatchesSurviveAStallAndARollingRestart(t *testing.T) {
-	// With a shorter TTL, unoptimised programs on a busy machine can't catch up after the stall.
-	const count, ttl, stall = 10_000, 60, 10 * time.Second
+	const count, ttl = 10_000, 30
 	for _, via := range []string{"follower", "member without a replica", "sidecar"} {
 		t.Run(via, func(t *testing.T) {
 			store, addresses := fourMembers(t)
@@ -97,8 +96,6 @@ func TestTenThousandLeasesAndWatchesSurviveAStallAndARollingRestart(t *testing.T
 			witness := must(pb.NewLeaseClient(client.ActiveConnection()).LeaseKeepAlive(ctx))
 			watches := make([]clientv3.WatchChan, count)
 			inParallel(count, func(n int) { watches[n] = client.Watch(ctx, fmt.Sprint("watched/", n)) })
-			// The client renews each lease after a third of its TTL. That must happen during the stall.
-			stallIsDue := time.After(ttl/3*time.Second - stall/4)
 			inParallel(count, func(int) {
 				renewals := must(client.KeepAlive(ctx, must(client.Grant(ctx, ttl)).ID))
 				go func() {
@@ -114,9 +111,9 @@ func TestTenThousandLeasesAndWatchesSurviveAStallAndARollingRestart(t *testing.T
 					check(t, member.Signal(signal))
 				}
 			}
-			<-stallIsDue
 			signalAll(syscall.SIGSTOP)
-			time.Sleep(stall)
+			// The client renews each lease after a third of its TTL.
+			time.Sleep(ttl / 3 * time.Second)
 			signalAll(syscall.SIGCONT)
 			for _, member := range store.Members {
 				check(t, member.AwaitReads())

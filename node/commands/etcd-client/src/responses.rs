@@ -96,6 +96,14 @@ impl Responses {
         }
     }
 
+    /// Returns the next message of a gRPC call, if all of it has arrived and it has at most `max_bytes`.
+    pub fn next_arrived(&mut self, max_bytes: usize) -> Option<Piece> {
+        let pieces = &mut self.pieces;
+        let is_at_start = pieces.format == Format::Grpc && pieces.rest.is_none();
+        pieces.frame_bytes().filter(|bytes| is_at_start && *bytes <= max_bytes.min(pieces.buffer.len()))?;
+        pieces.pop(self.has_ended)
+    }
+
     /// Decodes the next message of a gRPC call. A message that exceeds the limit is an error.
     pub async fn message<M: prost::Message + Default>(&mut self) -> Result<Option<M>, Failure> {
         match self.next().await? {
@@ -117,10 +125,7 @@ impl Pieces {
     fn pop(&mut self, has_ended: bool) -> Option<Piece> {
         let available = self.buffer.len();
         let end = match self.format {
-            Format::Grpc => self.rest.or_else(|| {
-                let [_, length @ ..] = *self.buffer.first_chunk::<PREFIX_BYTES>()?;
-                Some(PREFIX_BYTES + u32::from_be_bytes(length) as usize)
-            }),
+            Format::Grpc => self.rest.or_else(|| self.frame_bytes()),
             Format::Json => {
                 let found = memchr::memchr(b'\n', &self.buffer[self.searched..]).map(|at| self.searched + at + 1);
                 self.searched = available;
@@ -139,6 +144,12 @@ impl Pieces {
         }
         self.rest = Some(needed - available);
         Some(Piece { bytes: self.take(available), starts_message, ends_message: false })
+    }
+
+    /// Returns the size of the gRPC frame at the start of the buffer.
+    fn frame_bytes(&self) -> Option<usize> {
+        let [_, length @ ..] = *self.buffer.first_chunk::<PREFIX_BYTES>()?;
+        Some(PREFIX_BYTES + u32::from_be_bytes(length) as usize)
     }
 
     fn reserve(&mut self, bytes: usize) -> bool {

@@ -24,7 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const STABLE_AFTER: Duration = Duration::from_secs(3);
 /// Number of attempts at a busy member, before another one is tried.
 const BUSY_ATTEMPTS: u32 = 8;
-/// Waiting requests share a frame up to this size. Members of older releases end a connection with thousands of small frames.
+/// Waiting requests or responses share a frame up to this size. With a write for each message, a sidecar would need too long for
+/// the renewals that a client repeats during a stall. Members of older releases also end a connection with thousands of small frames.
 const FRAME_BYTES: usize = 8 * 1024;
 
 /// The head of the application's call.
@@ -206,8 +207,8 @@ impl Stream {
                     self.started.take().map(|started| started.send(Ok(())));
                 }
                 Some(piece) = async { Some(responses.as_mut()?.next().await) } => {
-                    match piece? {
-                        Some(piece) => if let Err(status) = self.deliver(piece).await? { return Ok(Err(status)) },
+                    match piece?.zip(responses.as_mut()) {
+                        Some((first, rest)) => if let Err(status) = self.deliver(first, rest).await? { return Ok(Err(status)) },
                         None if self.requests.has_ended && self.session.is_finished() => return Ok(Ok(())),
                         None => return Err(Status::STOPPED.into()),
                     }
@@ -218,9 +219,8 @@ impl Stream {
                     room.send(next_frame(&mut unsent));
                 }
                 request = self.requests.next(), if unsent.is_empty() && !self.requests.has_ended => {
-                    match self.accept(request) {
-                        Ok(request) => unsent.extend(request),
-                        Err(status) => return Ok(Err(status)),
+                    if let Err(status) = self.accept(request, &mut unsent) {
+                        return Ok(Err(status));
                     }
                     calm_at = if is_urgent { calm_at } else { Instant::now() };
                 }
@@ -232,37 +232,56 @@ impl Stream {
         }
     }
 
-    /// Returns the bytes to send for a request of the application.
-    fn accept(&mut self, request: Result<Option<Bytes>, Status>) -> Result<Option<Bytes>, Status> {
-        let request = request?.map(|message| self.session.request(message)).transpose()?;
+    /// Queues a request of the application, and those that have arrived with it.
+    fn accept(&mut self, first: Result<Option<Bytes>, Status>, unsent: &mut VecDeque<Bytes>) -> Result<(), Status> {
+        let (mut next, mut bytes) = (first?, 0);
+        while let Some(message) = next {
+            let request = self.session.request(message)?;
+            bytes += request.len();
+            unsent.push_back(request);
+            next = if bytes < FRAME_BYTES { self.requests.splitter.pop()? } else { None };
+        }
         let needed = self.session.bytes() + self.requests.splitter.buffered();
         self.memory.shrink_to(needed);
         let has_room = self.memory.grow(needed.saturating_sub(self.memory.amount()));
-        if has_room { Ok(request) } else { Err(Status::TOO_MANY_REQUESTS) }
+        if has_room { Ok(()) } else { Err(Status::TOO_MANY_REQUESTS) }
     }
 
-    async fn deliver(&mut self, piece: Piece) -> Result<Result<(), Status>, Failure> {
+    /// Sends a response to the application, with those that have arrived with it.
+    async fn deliver(&mut self, first: Piece, rest: &mut Responses) -> Result<Result<(), Status>, Failure> {
+        let (mut next, mut room, mut parts, mut result) = (Some(first), FRAME_BYTES, Vec::new(), Ok(Ok(())));
+        while let Some(piece) = next.take() {
+            room = room.saturating_sub(piece.bytes.len());
+            match self.action_for(&piece) {
+                Ok(Action::Forward) => parts.push(piece.bytes),
+                Ok(Action::Replace(bytes)) => parts.push(bytes),
+                Ok(Action::Skip) => {}
+                Ok(Action::Reconnect) => {
+                    result = Err(Status::new(Code::Unavailable, "the member has no room for the watches").into());
+                }
+                Err(status) => result = Ok(Err(status)),
+            }
+            if matches!(result, Ok(Ok(()))) {
+                next = rest.next_arrived(room);
+            }
+        }
+        self.memory.shrink_to(self.session.bytes() + self.requests.splitter.buffered());
+        // The session has recorded these responses, so they are also sent before a failure.
+        if !parts.is_empty() {
+            self.failures.0 = 0;
+            self.sink.send(if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() }).await;
+        }
+        result
+    }
+
+    fn action_for(&mut self, piece: &Piece) -> Result<Action, Status> {
         let action = match self.forwards_rest {
             Some(true) => Action::Forward,
             Some(false) => Action::Skip,
-            None => match self.session.response(&piece.bytes) {
-                Ok(action) => action,
-                Err(status) => return Ok(Err(status)),
-            },
+            None => self.session.response(&piece.bytes)?,
         };
         self.forwards_rest = (!piece.ends_message).then_some(action == Action::Forward);
-        self.memory.shrink_to(self.session.bytes() + self.requests.splitter.buffered());
-        let bytes = match action {
-            Action::Forward => piece.bytes,
-            Action::Replace(bytes) => bytes,
-            Action::Skip => return Ok(Ok(())),
-            Action::Reconnect => {
-                return Err(Status::new(Code::Unavailable, "the member has no room for the watches").into());
-            }
-        };
-        self.failures.0 = 0;
-        self.sink.send(bytes).await;
-        Ok(Ok(()))
+        Ok(action)
     }
 }
 
