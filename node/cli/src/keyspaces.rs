@@ -1,12 +1,11 @@
 //! `annulus keyspaces`: lists, creates, changes, imports and deletes keyspaces.
 
-use std::time::Duration;
-
 use annulus_api::problem::Kind;
+use annulus_backup_coordinator::load_settings;
 use annulus_client::Error;
 use annulus_client::admin::Admin;
 use annulus_client::backup::LoadMode;
-use annulus_client::keyspaces::{self, Keyspace, List};
+use annulus_client::keyspaces::{Keyspace, List};
 use annulus_command::connect::Connect;
 use annulus_command::exit::Failure;
 use annulus_command::keyspaces::{Action, Keyspaces, Store, outcome_unknown, unsupported};
@@ -49,13 +48,7 @@ impl Target for Members {
         mode: LoadMode,
         settings: Settings,
     ) -> Result<(u64, u64), Failure> {
-        let Settings { quota_bytes, history_ms, requests } = settings;
-        let settings = keyspaces::Settings::default()
-            .quota_bytes(quota_bytes)
-            .history(Duration::from_millis(history_ms))
-            .max_request_bytes(requests.bytes)
-            .max_txn_ops(requests.operations);
-        let load = self.0.begin_keyspace_load_with(name.as_str(), restore, mode, settings).await;
+        let load = self.0.begin_keyspace_load_with(name.as_str(), restore, mode, load_settings(settings)).await;
         load.map(|load| (load.id, load.step)).map_err(failure)
     }
 

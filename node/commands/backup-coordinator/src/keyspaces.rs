@@ -42,6 +42,16 @@ pub(crate) async fn check_support(admin: &Admin) -> Result<(), Error> {
     }
 }
 
+/// Converts the settings of a keyspace into those of the request that loads it.
+pub fn load_settings(settings: Settings) -> keyspaces::Settings {
+    let Settings { quota_bytes, history_ms, requests } = settings;
+    keyspaces::Settings::default()
+        .quota_bytes(quota_bytes)
+        .history(Duration::from_millis(history_ms))
+        .max_request_bytes(requests.bytes)
+        .max_txn_ops(requests.operations)
+}
+
 impl<'a> Loads<'a> {
     /// Starts the loads, or finds those that were started with the same id of the restore.
     pub(crate) async fn begin(
@@ -51,12 +61,7 @@ impl<'a> Loads<'a> {
         keyspaces: impl IntoIterator<Item = Keyspace<'a>>,
     ) -> Result<Self, Error> {
         let begin = |keyspace: Keyspace<'a>| async move {
-            let Settings { quota_bytes, history_ms, requests } = keyspace.summary.settings;
-            let settings = keyspaces::Settings::default()
-                .quota_bytes(quota_bytes)
-                .history(Duration::from_millis(history_ms))
-                .max_request_bytes(requests.bytes)
-                .max_txn_ops(requests.operations);
+            let settings = load_settings(keyspace.summary.settings);
             let load = admin.begin_keyspace_load_with(keyspace.into.as_str(), restore, mode, settings).await;
             load.map(|load| (keyspace.origin, (keyspace, load)))
         };

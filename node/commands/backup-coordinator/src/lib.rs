@@ -25,5 +25,6 @@ mod store;
 
 pub use create::{Created, Writer};
 pub use error::Error;
+pub use keyspaces::load_settings;
 pub use observer::{Event, Observer, Transfer};
 pub use store::Store;

@@ -237,19 +237,17 @@ pub(crate) async fn settings(
 }
 
 fn check_size(row: &Row, settings: Settings) -> Result<(), Failure> {
-    let limit = settings.requests.bytes;
-    match row {
-        Row::Key { key, state: Some(_) } if key.len() > MAX_KEY_BYTES || row.bytes() as u64 > limit => {
-            Err(Failure::Refused(format!(
-                "the key that starts with `{}` has {} bytes, and {} with its value. The limits are {MAX_KEY_BYTES} and \
-                 {limit}. Raise the second with --max-request-bytes, or shorten the key in the source. The import then continues",
-                output::name(&key[..key.len().min(200)]),
-                key.len(),
-                row.bytes()
-            )))
-        }
-        _ => Ok(()),
-    }
+    let Row::Key { key, state: Some(_) } = row else { return Ok(()) };
+    let (bytes, limit) = (row.bytes(), settings.requests.bytes);
+    let reason = if key.len() > MAX_KEY_BYTES {
+        format!("has {} bytes, and the limit is {MAX_KEY_BYTES}. Shorten the key in the source", key.len())
+    } else if bytes as u64 > limit {
+        format!("has {bytes} bytes with its value, and the limit is {limit}. Raise it with --max-request-bytes")
+    } else {
+        return Ok(());
+    };
+    let start = output::name(&key[..key.len().min(200)]);
+    Err(Failure::Refused(format!("the key that starts with `{start}` {reason}. The import then continues")))
 }
 
 async fn retry<R>(progress: &Progress, request: impl AsyncFn() -> Result<R, Failure>) -> Result<R, Failure> {

@@ -11,6 +11,7 @@
 //! byte when all its keys are read.
 
 use annulus_etcd::messages::RangeResponse;
+use annulus_types::key::after_prefix;
 use bytes::Bytes;
 
 use crate::ledger::Ledger;
@@ -74,7 +75,7 @@ impl Pager {
         if !self.knows_sizes {
             return Some(PageRequest {
                 from,
-                end: end_of(&self.prefix),
+                end: after_prefix(&self.prefix),
                 limit: self.page_keys.min(self.max_unknown_keys),
             });
         }
@@ -108,12 +109,6 @@ impl Pager {
             (_, None) => (self.cursor, self.knows_sizes) = (None, true),
         }
     }
-}
-
-/// Returns the first key after all keys with this prefix, if there is one.
-pub(crate) fn end_of(prefix: &[u8]) -> Option<Bytes> {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Converts the roles of an etcd into access rules. A rule never allows more than its role.
 
 use annulus_etcd_snapshot::{Permission, Role, User};
+use annulus_types::key::after_prefix;
 use annulus_types::keyspace::Name;
 use serde_json::{Value, json};
 
-use crate::pager::{ALL, end_of};
+use crate::pager::ALL;
 
 /// The role that may do everything, whatever its permissions are.
 const ROOT: &str = "root";
@@ -67,7 +68,7 @@ fn grant(keyspace: &Name, Permission { kind, key, range_end }: &Permission) -> O
     let prefix = if *key <= ALL && *range_end == ALL {
         ""
     } else {
-        str::from_utf8(key).ok().filter(|_| end_of(key).as_ref() == Some(range_end))?
+        str::from_utf8(key).ok().filter(|_| after_prefix(key).as_ref() == Some(range_end))?
     };
     Some(json!({"keyspace": keyspace.as_str(), "keys": prefix, "can": can}))
 }

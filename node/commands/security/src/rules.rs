@@ -18,7 +18,7 @@ pub struct Parts {
     /// Rights on keys, locks and the store.
     pub grants: Option<Rule>,
     pub keyspace: Option<KeyspaceRule>,
-    /// Rights on parts of a keyspace. A document gives either these or `keyspace`.
+    /// Rights on parts of a keyspace.
     pub prefixes: Option<PrefixRule>,
     pub limits: Option<LimitRule>,
 }

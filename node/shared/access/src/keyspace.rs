@@ -144,15 +144,16 @@ impl FullPolicy {
         self.keyspace_rules = Some(rules);
     }
 
-    /// Like [`FullPolicy::inherit_keyspace_rules`], for the rules with prefixes. `replaced` are both other parts of those rules.
-    pub fn inherit_prefix_rules(&mut self, replaced: (&Policy, &KeyspaceRules), mut rules: PrefixRules) {
+    /// Like [`FullPolicy::inherit_keyspace_rules`], for the rules with prefixes. A subject that was removed from either
+    /// of the other parts also loses its prefixes.
+    pub fn inherit_prefix_rules(&mut self, replaced: &Policy, keyspaces: &KeyspaceRules, mut rules: PrefixRules) {
         let named = |rules: &KeyspaceRules, name: &str| -> HashSet<String> {
             rules.get(name).into_iter().flat_map(|rule| &rule.subjects).map(Subject::to_string).collect()
         };
         rules.retain(|name, rule| {
-            let removed = &named(replaced.1, name) - &named(self.keyspace_rules.as_ref().unwrap_or(replaced.1), name);
+            let removed = &named(keyspaces, name) - &named(self.keyspace_rules.as_ref().unwrap_or(keyspaces), name);
             rule.subjects.retain(|subject| !removed.contains(&subject.to_string()));
-            self.keep_subjects(replaced.0, name, &mut rule.subjects)
+            self.keep_subjects(replaced, name, &mut rule.subjects)
         });
         self.prefix_rules = Some(rules);
     }

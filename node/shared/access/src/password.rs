@@ -45,7 +45,7 @@ impl Password {
     /// The number of iterations that OWASP recommends.
     pub const DEFAULT_ITERATIONS: u32 = 600_000;
 
-    /// Hashes a password with a random salt. With the default iterations, this takes up to half a second.
+    /// Hashes a password. The caller chooses a random salt. With the default iterations, this takes up to half a second.
     pub fn new(password: &[u8], salt: u128, iterations: u32) -> Self {
         let mut new = Self { salt: format!("{salt:032x}"), iterations, sha256: String::new() };
         new.sha256 = crate::policy::hash(new.derive(password).as_bytes());

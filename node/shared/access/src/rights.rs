@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use annulus_types::key::after_prefix;
+
 use crate::keyspace::KeyspaceRule;
 use crate::prefix_rule::{ALL_CERTIFICATES, PrefixRule};
 use crate::rule::{Can, Grant, Rule, SERVICE_ACCOUNT_PREFIX, Subject};
@@ -58,8 +60,7 @@ impl Rights {
     pub fn allows_range(&self, can: Can, start: &[u8], end: Option<&[u8]>) -> bool {
         let mut found = self.prefix_of(can, start);
         while let Some(prefix) = found {
-            let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return true };
-            let after = [&prefix[..last], &[prefix[last] + 1]].concat();
+            let Some(after) = after_prefix(prefix) else { return true };
             if end.is_some_and(|end| *end <= *after) {
                 return true;
             }

@@ -19,6 +19,12 @@ pub const MAX_TOUCH_BODY_BYTES: usize = MAX_TOUCHED * (6 * MAX_KEY_BYTES + 64) +
 /// Longest time to live: 10 years, in milliseconds. The shortest is one millisecond.
 pub const MAX_TTL_MS: u64 = 10 * 365 * 24 * 3600 * 1000;
 
+/// Returns the first key after all keys with this prefix, if there is one.
+pub fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
+}
+
 /// A key: 1 to [`MAX_KEY_BYTES`] bytes, any bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key(Bytes);

@@ -25,6 +25,7 @@
 //! 0x11, 0x12                         keyspaces    see `keyspace::record`
 //! ```
 
+use annulus_types::key::after_prefix;
 use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -101,16 +102,9 @@ pub(super) fn value_key(key: &[u8]) -> Bytes {
     kind_key(VALUE, key)
 }
 
-/// Returns the first key after all keys with a prefix, if there is one.
-pub(super) fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
-}
-
 /// Returns the first record key after those of the values with a prefix.
 pub(super) fn end_of_values(prefix: &[u8]) -> Bytes {
-    let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else { return Bytes::from_static(&[VALUE + 1]) };
-    [&[VALUE], &prefix[..last], &[prefix[last] + 1]].concat().into()
+    after_prefix(&value_key(prefix)).expect("the kind of values is below 255")
 }
 
 pub(super) fn idempotency_key(key: &[u8], name: &[u8]) -> Bytes {

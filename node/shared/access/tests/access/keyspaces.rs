@@ -121,7 +121,7 @@ fn an_older_client_that_deletes_a_rule_also_deletes_its_prefixes() {
     for (sent, kept) in [(None, 2), (Some([].into()), 1)] {
         let mut after = FullPolicy::default();
         after.keyspace_rules = sent;
-        after.inherit_prefix_rules((&Policy::default(), &before), prefixes.clone().into());
+        after.inherit_prefix_rules(&Policy::default(), &before, prefixes.clone().into());
         assert_eq!(after.prefix_rules.unwrap().len(), kept);
     }
 }

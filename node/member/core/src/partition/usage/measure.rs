@@ -2,9 +2,10 @@
 
 use std::ops::ControlFlow;
 
+use annulus_types::key::after_prefix;
 use bytes::Bytes;
 
-use crate::partition::record::{PLAIN_HEAD_BYTES, after_prefix, end_of_values, value_key};
+use crate::partition::record::{PLAIN_HEAD_BYTES, end_of_values, value_key};
 use crate::partition::table::{Error, Table};
 use crate::partition::usage::request::{Amount, Child, MAX_PAGE_KEYS, Page, Query};
 

@@ -144,7 +144,7 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
     if document::has_parts(current.record.document()) {
         let replaced = decode(current.record.document())?;
         if full.prefix_rules.is_none() {
-            full.inherit_prefix_rules((&replaced.policy, &replaced.keyspace_rules), replaced.prefix_rules);
+            full.inherit_prefix_rules(&replaced.policy, &replaced.keyspace_rules, replaced.prefix_rules);
         }
         if full.keyspace_rules.is_none() {
             full.inherit_keyspace_rules(&replaced.policy, replaced.keyspace_rules);

@@ -6,6 +6,7 @@ use annulus_api::activity::AuditLog;
 use annulus_core::partition::MAX_KEY_BYTES;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
+use annulus_types::key::after_prefix;
 use annulus_types::keyspace::Name;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -30,10 +31,7 @@ pub(super) async fn handle<R: Router>(
 ) -> Result<Response, Problem> {
     let search = read(view, query)?;
     let (keyspace, index) = (search.keyspace.as_deref(), &view.policy.audit);
-    let overlaps = |prefix: &[u8]| {
-        let last = prefix.iter().rposition(|byte| *byte != u8::MAX);
-        index.overlaps(keyspace, prefix, last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat()).as_deref())
-    };
+    let overlaps = |prefix: &[u8]| index.overlaps(keyspace, prefix, after_prefix(prefix).as_deref());
     let audited =
         search.names.iter().any(|name| if search.is_exact { index.covers(keyspace, name) } else { overlaps(name) });
     let (map, limit, mut log) = (edge.map()?, search.limit, AuditLog { audited, ..AuditLog::default() });
