@@ -15,10 +15,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"annulus.dev/tests/etcd/servers"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -154,6 +156,15 @@ func TestTheImportedRolesOfAnEtcdGiveTheSameRights(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), rpctypes.ErrPermissionDenied.Error()) {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+	own, renewals := must(node.Grant(ctx, 600)).ID, must(pb.NewLeaseClient(node.ActiveConnection()).LeaseKeepAlive(ctx))
+	check(t, s.store.Members[0].Signal(syscall.SIGSTOP))
+	for _, id := range []clientv3.LeaseID{own, own, foreign} {
+		check(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}))
+	}
+	check(t, s.store.Members[0].Signal(syscall.SIGCONT), failure(renewals.Recv()), failure(renewals.Recv()))
+	if _, err := renewals.Recv(); !errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) {
+		t.Errorf("the renewal of a foreign lease after two others: %v", err)
 	}
 	check(t, concurrency.NewMutex(must(concurrency.NewSession(node)), "/rw/lock").Lock(ctx))
 

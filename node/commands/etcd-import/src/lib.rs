@@ -106,7 +106,7 @@ async fn import_file(arguments: &Import, format: Format, target: &impl Target, p
         // The keys fit without a higher limit on operations.
         Some(options) if (Needs { operations: 0, ..needs }).options(settings).is_some() => {
             return Err(Failure::Refused(format!(
-                "the source exceeds the quota or the limit on requests. It needs at least: {options}\n  {RAISE} Nothing was changed."
+                "the source exceeds the quota or the limit on requests. Its keys and clients need at least: {options}\n  {RAISE} Nothing was changed."
             )));
         }
         Some(options) => {
@@ -171,8 +171,8 @@ fn show_rules(arguments: &Import, progress: &Progress, found: Result<(Vec<User>,
     let rules = Rules::of(&arguments.name, &users, &roles);
     if let Some(yaml) = rules.to_yaml() {
         progress.notice(&format!(
-            "the source has these roles. Apply them with `annulus access apply`, and give their users passwords with `annulus \
-             access password set`:\n{yaml}"
+            "the source has these roles. Copy the following lines into a file for `annulus access apply`, and give the users \
+             passwords with `annulus access password set`:\n{yaml}"
         ));
     }
     rules
@@ -204,6 +204,7 @@ fn print(
         Format::Json => json!({
             "name": name, "keys": keys, "leases": leases, "bytes": bytes, "revision": revision,
             "source_revision": source_revision, "latest_source_revision": latest, "rules": rules.documents,
+            "omitted_rights": rules.omissions,
         })
         .to_string(),
         Format::Text => format!(

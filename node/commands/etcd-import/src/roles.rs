@@ -26,7 +26,8 @@ impl Rules {
         let mut rules = Self::default();
         for Role { name, permissions } in roles.iter().filter(|role| role.name != ROOT).chain([&root]) {
             let members = users.iter().filter(|user| user.roles.contains(name));
-            let subjects = Vec::from_iter(members.map(|user| json!({"user": user.name})));
+            let names = Vec::from_iter(members.map(|user| &user.name));
+            let subjects = Vec::from_iter(names.iter().map(|name| json!({"user": name})));
             if subjects.is_empty() {
                 continue;
             }
@@ -34,7 +35,7 @@ impl Rules {
             for permission in permissions {
                 match grant(keyspace, permission) {
                     Some(grant) => allow.push(grant),
-                    None => rules.omissions.push(omission(name, permission)),
+                    None => rules.omissions.push(omission(name, &names, permission)),
                 }
             }
             if !allow.is_empty() {
@@ -73,12 +74,13 @@ fn grant(keyspace: &Name, Permission { kind, key, range_end }: &Permission) -> O
     Some(json!({"keyspace": keyspace.as_str(), "keys": prefix, "can": can}))
 }
 
-fn omission(role: &str, Permission { key, range_end, .. }: &Permission) -> String {
+fn omission(role: &str, users: &[&String], Permission { key, range_end, .. }: &Permission) -> String {
     let keys = match &range_end[..] {
         [] => format!("the single key \"{}\"", key.escape_ascii()),
+        [0] => format!("all keys from \"{}\"", key.escape_ascii()),
         end => format!("the keys from \"{}\" to \"{}\"", key.escape_ascii(), end.escape_ascii()),
     };
-    format!("The role {role:?} also has {keys}. Rules have only prefixes, so choose one.")
+    format!("The users {users:?} have {keys} from the role {role:?}. Rules have only prefixes, so add one for them.")
 }
 
 #[cfg(test)]
@@ -103,6 +105,7 @@ mod tests {
         assert!(
             rules.omissions[0].contains(r#"the single key "one\n""#) && rules.omissions[1].contains(r#""a" to "c""#)
         );
+        assert!(rules.omissions[0].starts_with(r#"The users ["node: 1"] have"#));
         assert_eq!(Rules::of(&Name::DEFAULT, &[], &roles).to_yaml(), None);
     }
 }

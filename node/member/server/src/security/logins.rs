@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use annulus_access::{MAX_PASSWORD_BYTES, Passwords};
+use annulus_access::{MAX_PASSWORD_BYTES, Password, Passwords};
 use constant_time_eq::constant_time_eq;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
@@ -47,34 +47,42 @@ pub(crate) enum Error {
 pub(crate) struct Logins {
     addresses: Mutex<HashMap<Option<IpAddr>, Weak<Turn<()>>>>,
     hashing: Arc<Turn<()>>,
+    known: Arc<Mutex<HashMap<String, Known>>>,
 }
 
-/// The passwords of one version of the policy.
-#[derive(Debug, Default)]
-pub(crate) struct Users {
-    passwords: Passwords,
-    /// For each user that has logged in, a fast hash of the password, and the token.
-    known: Mutex<HashMap<String, ([u8; 32], String)>>,
+/// The last right password of a user.
+#[derive(Debug, Clone)]
+struct Known {
+    /// This entry is valid while the policy has this hash for the user.
+    slow_hash: Password,
+    fast_hash: [u8; 32],
+    token: String,
+}
+
+/// The passwords of one version of the policy, with those that were right before.
+struct Users {
+    passwords: Arc<Passwords>,
+    known: Arc<Mutex<HashMap<String, Known>>>,
 }
 
 impl Logins {
     /// Returns the token of a user.
     pub(crate) async fn log_in(
         &self,
-        users: &Arc<Users>,
+        passwords: &Arc<Passwords>,
         address: Option<IpAddr>,
         user: &str,
         password: &str,
     ) -> Result<String, Error> {
-        if users.passwords.is_empty() || password.len() > MAX_PASSWORD_BYTES {
+        let users = Users { passwords: Arc::clone(passwords), known: Arc::clone(&self.known) };
+        if passwords.is_empty() || password.len() > MAX_PASSWORD_BYTES {
             return Err(Error::Wrong);
         }
         let turn = wait_for(self.turn_of(address)?).await?;
         if let Some(token) = users.known_token(user, password) {
             return Ok(token);
         }
-        let (users, hashing, user, password) =
-            (Arc::clone(users), Arc::clone(&self.hashing), user.to_owned(), password.to_owned());
+        let (hashing, user, password) = (Arc::clone(&self.hashing), user.to_owned(), password.to_owned());
         let attempt = tokio::spawn(async move {
             let result = users.check_in_turn(hashing, user, password).await;
             if result.is_err() {
@@ -105,16 +113,7 @@ async fn wait_for(turn: Arc<Turn<()>>) -> Result<OwnedMutexGuard<()>, Error> {
 }
 
 impl Users {
-    pub(crate) fn new(passwords: Passwords) -> Self {
-        Self { passwords, known: Mutex::default() }
-    }
-
-    async fn check_in_turn(
-        self: Arc<Self>,
-        hashing: Arc<Turn<()>>,
-        user: String,
-        password: String,
-    ) -> Result<String, Error> {
+    async fn check_in_turn(self, hashing: Arc<Turn<()>>, user: String, password: String) -> Result<String, Error> {
         let _turn = wait_for(hashing).await?;
         // After a restart, many clients of one user log in at once.
         if let Some(token) = self.known_token(&user, &password) {
@@ -131,14 +130,19 @@ impl Users {
     fn check(&self, user: String, password: &str) -> Option<String> {
         let own = self.passwords.get(&user);
         let token = own.or(self.passwords.values().next())?.check(password.as_bytes()).filter(|_| own.is_some())?;
-        let entry = (fast_hash(&token, password), token.clone());
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(user, entry);
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|user, _| self.passwords.contains_key(user));
+        known.insert(
+            user,
+            Known { slow_hash: own?.clone(), fast_hash: fast_hash(&token, password), token: token.clone() },
+        );
         Some(token)
     }
 
     fn known_token(&self, user: &str, password: &str) -> Option<String> {
-        let (hash, token) = self.known.lock().unwrap_or_else(PoisonError::into_inner).get(user)?.clone();
-        constant_time_eq(&hash, &fast_hash(&token, password)).then_some(token)
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).get(user)?.clone();
+        let is_current = self.passwords.get(user) == Some(&known.slow_hash);
+        (is_current && constant_time_eq(&known.fast_hash, &fast_hash(&known.token, password))).then_some(known.token)
     }
 }
 
@@ -148,14 +152,13 @@ fn fast_hash(token: &str, password: &str) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use annulus_access::Password;
     use futures_util::FutureExt;
     use futures_util::future::join_all;
 
     use super::*;
 
-    fn users() -> Arc<Users> {
-        Arc::new(Users::new([("alice".to_owned(), Password::new(b"secret", 7, 1000))].into()))
+    fn users() -> Arc<Passwords> {
+        Arc::new([("alice".to_owned(), Password::new(b"secret", 7, 1000))].into())
     }
 
     fn address(number: u8) -> Option<IpAddr> {
@@ -170,8 +173,17 @@ mod tests {
                 assert_eq!(logins.log_in(&users, address(1), user, password).await, Err(Error::Wrong));
             }
             let token = logins.log_in(&users, address(1), "alice", "secret").await;
-            assert_eq!(token.ok(), users.passwords["alice"].check(b"secret"));
+            assert_eq!(token.ok(), users["alice"].check(b"secret"));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_right_password_is_remembered_until_it_is_changed() {
+        let logins = Logins::default();
+        let token = logins.log_in(&users(), address(1), "alice", "secret").await;
+        assert_eq!(logins.log_in(&users(), address(1), "alice", "secret").now_or_never(), Some(token));
+        let changed = Arc::new([("alice".to_owned(), Password::new(b"new", 7, 1000))].into());
+        assert_eq!(logins.log_in(&changed, address(1), "alice", "secret").await, Err(Error::Wrong));
     }
 
     #[tokio::test(start_paused = true)]

@@ -33,7 +33,7 @@ use annulus_tls::MemberTls;
 
 use self::audit::Audit;
 use self::document::Document;
-use self::logins::{Logins, Users};
+use self::logins::Logins;
 use crate::config::Config;
 
 /// An error while loading the security settings.
@@ -76,7 +76,7 @@ pub(crate) struct InEffect {
     pub(crate) clients: Clients,
     pub(crate) tls: Tls,
     pub(crate) verifier: Verifier,
-    pub(crate) users: Arc<Users>,
+    pub(crate) passwords: Arc<annulus_access::Passwords>,
     pub(crate) rules: RuleIndex,
     pub(crate) has_keyspace_rules: bool,
     pub(crate) limits: LimitIndex,
@@ -99,7 +99,7 @@ impl InEffect {
             clients: policy.clients,
             tls: policy.tls,
             verifier,
-            users: Arc::new(Users::new(passwords.clone())),
+            passwords: Arc::new(passwords.clone()),
             rules,
             has_keyspace_rules: !keyspace_rules.is_empty() || !prefix_rules.is_empty(),
             limits: LimitIndex::new(limits),

@@ -122,7 +122,7 @@ encodings! {
     }
 }
 
-/// A transaction inside another one. Each level counts as an operation, so no valid request exceeds [`MAX_OPERATIONS`].
+/// A transaction inside another one. The edge accepts 32 levels, far fewer than the limit here, [`MAX_OPERATIONS`].
 struct NestedTxn;
 
 impl Codec<Txn> for NestedTxn {

@@ -61,7 +61,7 @@ struct Identified {
 pub(crate) struct Rejected {
     pub(crate) problem: Problem,
     /// For logs only.
-    reason: String,
+    pub(crate) reason: String,
     /// `None` unless its credentials are valid.
     caller: Option<Rc<Caller>>,
 }

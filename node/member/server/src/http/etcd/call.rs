@@ -187,7 +187,7 @@ impl<R: Router> Call<R> {
 
     /// Checks that the caller may write the keys that are attached to a lease.
     async fn check_lease(&self, rights: &Rights, lease: LeaseId) -> Result<(), Status> {
-        let mut rest = Some(Bytes::new());
+        let mut rest = (!rights.allows(Can::Write, b"")).then(Bytes::new);
         while let Some(from) = rest {
             let request = Request::Read(self.name.clone(), Read::Attached { lease, from }, Consistency::Linearizable);
             let Output::Page(page) = self.send(request, self.timeout()).await?.result? else {
@@ -318,13 +318,13 @@ impl<R: Router> Call<R> {
         Ok(success(self.format, held.into()))
     }
 
-    /// Checks that the credentials are still valid for this keyspace, and have lost no right.
+    /// Checks that the credentials are still valid for this keyspace, have lost no right, and have the same prefixes.
     pub(super) fn check_access(&self) -> Result<(), Status> {
         let access = self.credentials.current_keyspace(&self.edge.resources)?;
         if access.name != self.name {
             return Err(self.credentials.forbid(&self.edge.resources, "the subject now has another keyspace"));
         }
-        if (self.may_write && !access.may_write) || (access.prefixes.is_some() && access.prefixes != self.prefixes) {
+        if (self.may_write && !access.may_write) || access.prefixes != self.prefixes {
             return Err(Status::new(Code::Unavailable, "the rights of the subject have changed; start the call again"));
         }
         Ok(())

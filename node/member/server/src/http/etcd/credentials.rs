@@ -37,6 +37,23 @@ pub(super) struct Credentials {
     named: Option<Result<Name, NameError>>,
 }
 
+/// Writes a failed login to the audit log when it is dropped, so also if its client has left.
+struct Login<'a> {
+    credentials: &'a Credentials,
+    resources: &'a Resources,
+    name: String,
+    failure: Option<String>,
+}
+
+impl Drop for Login<'_> {
+    fn drop(&mut self) {
+        if let Some(failure) = &self.failure {
+            let problem = Problem::new(Kind::Unauthenticated, format!("login of {}: {failure}", self.name));
+            self.credentials.reject(self.resources, Rejected::new(problem, None));
+        }
+    }
+}
+
 impl Credentials {
     pub(super) fn new(gate: Rc<Gate>, source: Option<SocketAddr>, method: Method, headers: &HeaderMap) -> Self {
         let value = headers.get(&TOKEN).or_else(|| headers.get(AUTHORIZATION));
@@ -97,16 +114,36 @@ impl Credentials {
         let Err(rejected) = self.gate.identify_strictly(&policy, &[BEARER, token.as_bytes()].concat()) else {
             return Ok(token.to_owned());
         };
-        if self.gate.is_tls() {
-            let address = self.source.map(|source| source.ip());
-            match resources.security.logins.log_in(&policy.users, address, user, password).await {
-                Ok(token) => return Ok(token),
-                Err(error @ logins::Error::Busy) => return Err(Status::busy(&error.to_string())),
-                Err(logins::Error::Wrong) => {}
-            }
+        if !self.gate.is_tls() || policy.passwords.is_empty() {
+            self.reject(resources, rejected);
+            return Err(Status::WRONG_PASSWORD);
         }
-        self.reject(resources, rejected);
-        Err(Status::WRONG_PASSWORD)
+        // Any other name can be a secret in the wrong field.
+        let name = if policy.passwords.contains_key(user) {
+            format!("`{user}`")
+        } else {
+            "a user without a password".to_owned()
+        };
+        let mut login = Login {
+            credentials: self,
+            resources,
+            name,
+            failure: Some("the client has not waited for the result".to_owned()),
+        };
+        let result = resources
+            .security
+            .logins
+            .log_in(&policy.passwords, self.source.map(|source| source.ip()), user, password)
+            .await;
+        login.failure = result.as_ref().err().map(|error| match error {
+            logins::Error::Wrong => {
+                format!("the password is wrong. As a token, it was rejected too: {}", rejected.reason)
+            }
+            logins::Error::Busy => error.to_string(),
+        });
+        result.map_err(|error| {
+            if error == logins::Error::Busy { Status::busy(&error.to_string()) } else { Status::WRONG_PASSWORD }
+        })
     }
 
     /// Returns the error for a caller that lacks a right.

@@ -8,7 +8,7 @@ use annulus_etcd::messages::{
 };
 use annulus_http::Response;
 use bytes::Bytes;
-use futures_util::future::poll_immediate;
+use futures_util::future::{join_all, poll_immediate};
 use rand::Rng;
 
 use super::call::Call;
@@ -46,21 +46,31 @@ pub(super) async fn keep_alive<R: Router>(call: Call<R>, mut requests: Requests)
     // A stream would end an HTTP/1 connection, and an error would have no HTTP status.
     if !requests.is_open() {
         let mut body = Vec::new();
-        while let Some(part) = renew(&call, &mut requests).await? {
-            body.extend(part);
+        while let Some(Renewed { encoded, result }) = renew(&call, &mut requests).await? {
+            result?;
+            body.extend(encoded);
         }
         return call.respond_encoded(body.into());
     }
     responses::stream(&call.clone(), |responses| async move {
-        while let Some(part) = renew(&call, &mut requests).await? {
-            responses.send_part(part.into()).await?;
+        while let Some(Renewed { encoded, result }) = renew(&call, &mut requests).await? {
+            if !encoded.is_empty() {
+                responses.send_part(encoded.into()).await?;
+            }
+            result?;
         }
         Ok(())
     })
 }
 
-/// Renews the leases of all requests that have arrived, and returns the encoded responses.
-async fn renew<R: Router>(call: &Call<R>, requests: &mut Requests) -> Result<Option<Vec<u8>>, Status> {
+/// The responses for some renewals, and the error that follows them.
+struct Renewed {
+    encoded: Vec<u8>,
+    result: Result<(), Status>,
+}
+
+/// Renews the leases of all requests that have arrived.
+async fn renew<R: Router>(call: &Call<R>, requests: &mut Requests) -> Result<Option<Renewed>, Status> {
     let Some(Lease { id }) = requests.next().await? else { return Ok(None) };
     let mut ids = vec![id];
     while ids.len() < MAX_RENEWALS
@@ -69,16 +79,28 @@ async fn renew<R: Router>(call: &Call<R>, requests: &mut Requests) -> Result<Opt
         ids.push(id);
     }
     call.check_access()?;
-    let (header, Output::KeptAlive(ttls_ms)) = call.write(Command::KeepAlive(ids.clone())).await? else {
+    match renew_together(call, &ids).await {
+        // A lease with the key of another subject must not end the other leases of the stream.
+        Err(status) if status == Status::PERMISSION_DENIED && ids.len() > 1 => {
+            let each = join_all(ids.chunks(1).map(|id| renew_together(call, id))).await;
+            Ok(Some(Renewed { encoded: each.into_iter().flatten().flatten().collect(), result: Err(status) }))
+        }
+        encoded => Ok(Some(Renewed { encoded: encoded?, result: Ok(()) })),
+    }
+}
+
+/// Renews leases with one log entry, and returns the encoded responses.
+async fn renew_together<R: Router>(call: &Call<R>, ids: &[i64]) -> Result<Vec<u8>, Status> {
+    let (header, Output::KeptAlive(ttls_ms)) = call.write(Command::KeepAlive(ids.to_vec())).await? else {
         return Err(Status::UNEXPECTED_OUTPUT);
     };
     let mut response = LeaseResponse { header: call.header(&header), ..LeaseResponse::default() };
     let mut encoded = Vec::new();
-    for (id, ttl_ms) in ids.into_iter().zip(ttls_ms) {
+    for (&id, ttl_ms) in ids.iter().zip(ttls_ms) {
         (response.id, response.ttl) = (id, seconds(ttl_ms));
         encoded.extend_from_slice(&call.format.streamed(&response));
     }
-    Ok(Some(encoded))
+    Ok(encoded)
 }
 
 pub(super) async fn time_to_live<R: Router>(call: &Call<R>, requests: &mut Requests) -> Result<Response, Status> {

@@ -89,7 +89,7 @@ impl<R: Router> Transfer<R> {
                 return Err(Status::UNEXPECTED_OUTPUT);
             };
             for Event { item, .. } in events {
-                self.reader.reserve(self.kept_bytes + 2 * item.value.len()).await?;
+                self.reader.reserve(self.kept_bytes + 3 * item.value.len()).await?;
                 self.add_key(item).map_err(internal)?;
                 self.send(responses).await?;
             }
