@@ -1,20 +1,20 @@
 //! `annulus import`: reads the lines of an export.
 //!
 //! ```text
-//!  thread: file or stdin ─▶ lines ─▶ up to 32 writes at the same time ─▶ results in the order of the lines
+//!  thread: file or stdin ─▶ lines ─▶ pipeline of the client ─▶ results in the order of the lines
 //! ```
 //!
 //! The number of the first line without a result is known at any time, so an import can continue after a failure or Ctrl-C.
 
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
-use std::future::Future;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
-use std::pin::Pin;
 use std::time::Duration;
 use std::{fmt, thread};
 
-use annulus_client::{Client, Condition, PutOptions};
+use annulus_client::batch::{Operation, Outcome, Pipeline};
+use annulus_client::{Client, Condition, Error, PutOptions};
 use annulus_command::connect::Connect;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
@@ -22,28 +22,33 @@ use annulus_command::output::keys;
 use annulus_command::problem::is_rate_limited;
 use annulus_files::{Mistake, json, other_encoding};
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc::{Receiver, channel};
 
 use crate::args;
 use crate::export::{Line, MAX_LINE_BYTES, strip_bom};
 use crate::interrupt::{INTERRUPTED, signalled};
 
-/// Number of keys that are written at the same time.
-const CONCURRENCY: usize = 32;
+/// The thread passes on lines together, up to this size.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+type Lines = Vec<io::Result<Vec<u8>>>;
 
 /// Writes the keys of an export to the store.
 pub(crate) async fn import(arguments: args::Import) -> Result<(), Failure> {
     let args::Import { file, if_absent, from, connect } = arguments;
     let condition = if if_absent { Condition::Absent } else { Condition::Always };
     let lines = read(&file)?;
+    let client = connect.silent_client()?;
     let mut import = Import {
-        client: connect.silent_client()?,
+        pipeline: client.pipeline(),
+        client,
         connect,
         condition,
         from,
-        writing: FuturesOrdered::new(),
+        writing: HashMap::new(),
+        keys: HashSet::new(),
+        results: BTreeMap::new(),
+        has_failed: false,
         next: from,
         written: 0,
         skipped: 0,
@@ -70,15 +75,15 @@ pub(crate) async fn import(arguments: args::Import) -> Result<(), Failure> {
 }
 
 /// Reads lines on a separate thread, because a read from a terminal or a pipe cannot be interrupted.
-fn read(path: &Path) -> Result<Receiver<io::Result<Vec<u8>>>, Failure> {
+fn read(path: &Path) -> Result<Receiver<Lines>, Failure> {
     let failed = |error: io::Error| Failure::Usage(format!("`{}` can't be read: {error}", path.display()));
     let input: Box<dyn Read + Send> = match path.as_os_str().as_encoded_bytes() {
         b"-" => Box::new(io::stdin()),
         _ => Box::new(File::open(path).map_err(failed)?),
     };
-    let (sender, lines) = channel(CONCURRENCY);
+    let (sender, chunks) = channel(2);
     thread::spawn(move || {
-        let mut reader = BufReader::new(input);
+        let (mut reader, mut lines, mut bytes) = (BufReader::with_capacity(CHUNK_BYTES, input), Vec::new(), 0);
         loop {
             let mut text = Vec::new();
             let read = reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut text);
@@ -86,15 +91,19 @@ fn read(path: &Path) -> Result<Receiver<io::Result<Vec<u8>>>, Failure> {
                 return;
             }
             let is_last = read.is_err();
-            if sender.blocking_send(read.map(|_| text)).is_err() || is_last {
-                return;
+            bytes += text.len();
+            lines.push(read.map(|_| text));
+            // The next line can wait for a terminal or a pipe.
+            if is_last || bytes >= CHUNK_BYTES || !reader.buffer().contains(&b'\n') {
+                bytes = 0;
+                if sender.blocking_send(std::mem::take(&mut lines)).is_err() || is_last {
+                    return;
+                }
             }
         }
     });
-    Ok(lines)
+    Ok(chunks)
 }
-
-type Writing = Pin<Box<dyn Future<Output = (u64, Result<bool, Failure>)>>>;
 
 /// An import in progress.
 struct Import {
@@ -103,7 +112,14 @@ struct Import {
     condition: Condition,
     /// Number of the first line that is imported.
     from: u64,
-    writing: FuturesOrdered<Writing>,
+    pipeline: Pipeline,
+    /// The running writes by their indexes, with the numbers of their lines.
+    writing: HashMap<usize, (u64, Operation)>,
+    /// Their keys.
+    keys: HashSet<Bytes>,
+    /// For each line that is not counted yet, whether it was written. `None` while its write is running.
+    results: BTreeMap<u64, Option<Result<bool, Failure>>>,
+    has_failed: bool,
     /// Number of the first line without a result.
     next: u64,
     written: u64,
@@ -118,31 +134,37 @@ enum Stopped {
 }
 
 impl Import {
-    async fn run(&mut self, mut lines: Receiver<io::Result<Vec<u8>>>) -> Result<(), Stopped> {
-        let (mut number, mut is_read) = (0, false);
+    async fn run(&mut self, mut chunks: Receiver<Lines>) -> Result<(), Stopped> {
+        let mut number = 0;
         loop {
-            tokio::select! {
-                Some((number, result)) = self.writing.next(), if !self.writing.is_empty() => self.add(number, result)?,
-                line = lines.recv(), if !is_read && self.writing.len() < CONCURRENCY => match line {
-                    Some(Ok(text)) => {
-                        number += 1;
-                        if let (1, Some(reason)) = (number, other_encoding(&text)) {
-                            return Err(Stopped::Line(Failure::Usage(format!("{reason}. Nothing was imported."))));
-                        }
-                        if number >= self.from {
-                            self.begin(number, &text).await?;
-                        }
+            let chunk = tokio::select! {
+                Some((index, result)) = self.pipeline.next() => {
+                    self.add(index, result)?;
+                    continue;
+                }
+                chunk = chunks.recv() => chunk,
+            };
+            let Some(lines) = chunk else { break };
+            for line in lines {
+                number += 1;
+                let text = match line {
+                    Ok(text) => text,
+                    Err(error) => {
+                        self.wait_while(|_| true).await?;
+                        return Err(Stopped::Line(Failure::Usage(format!(
+                            "line {number}: it can't be read: {error}. {self}."
+                        ))));
                     }
-                    Some(Err(error)) => {
-                        self.finish().await?;
-                        let failure = format!("line {}: it can't be read: {error}. {self}.", number + 1);
-                        return Err(Stopped::Line(Failure::Usage(failure)));
-                    }
-                    None => is_read = true,
-                },
-                else => break,
+                };
+                if let Some(reason) = (number == 1).then(|| other_encoding(&text)).flatten() {
+                    return Err(Stopped::Line(Failure::Usage(format!("{reason}. Nothing was imported."))));
+                }
+                if number >= self.from {
+                    self.begin(number, &text).await?;
+                }
             }
         }
+        self.wait_while(|_| true).await?;
         if self.from > 1 && number < self.from {
             let failure = format!("--from {}: the file has only {number} lines", self.from);
             return Err(Stopped::Line(Failure::Usage(failure)));
@@ -161,12 +183,18 @@ impl Import {
                 if self.written == 0 && self.writing.is_empty() {
                     self.connect.watch(&self.client);
                 }
-                let writing = write(self.client.clone(), number, key, value, ttl, self.condition);
-                self.writing.push_back(Box::pin(writing));
+                let options = PutOptions { ttl, condition: self.condition, ..PutOptions::default() };
+                let put = Operation::put_with(key, value, options);
+                // Of two lines with one key, the later one is written later. After a failure, only the earlier lines finish.
+                self.wait_while(|this| !this.pipeline.has_room() || this.keys.contains(put.key()) || this.has_failed)
+                    .await?;
+                self.keys.insert(put.key().clone());
+                self.results.insert(number, None);
+                self.writing.insert(self.pipeline.push(put.clone()), (number, put));
                 Ok(())
             }
             Err(reason) => {
-                self.finish().await?;
+                self.wait_while(|_| true).await?;
                 let after = number + 1;
                 Err(Stopped::Line(Failure::Usage(format!(
                     "line {number}{reason}. {self}. Correct the line and add --from {number}, or skip it with --from {after}."
@@ -175,21 +203,39 @@ impl Import {
         }
     }
 
-    async fn finish(&mut self) -> Result<(), Stopped> {
-        while let Some((number, result)) = self.writing.next().await {
-            self.add(number, result)?;
+    /// Takes results while the condition holds and a write is running.
+    async fn wait_while(&mut self, condition: impl Fn(&Self) -> bool) -> Result<(), Stopped> {
+        while condition(self)
+            && let Some((index, result)) = self.pipeline.next().await
+        {
+            self.add(index, result)?;
         }
         Ok(())
     }
 
-    fn add(&mut self, number: u64, result: Result<bool, Failure>) -> Result<(), Stopped> {
-        self.next = number;
-        match result {
-            Ok(true) => self.written += 1,
-            Ok(false) => self.skipped += 1,
-            Err(failure) => return Err(Stopped::Store(failure)),
+    /// Records the result of a write, and counts the lines up to the first one without a result.
+    fn add(&mut self, index: usize, result: Result<Outcome, Error>) -> Result<(), Stopped> {
+        let (number, put) = self.writing.remove(&index).expect("each write has one result");
+        // At a request limit, the writes take turns, and one of them can wait for longer than its timeout.
+        if result.as_ref().is_err_and(is_rate_limited) {
+            self.writing.insert(self.pipeline.push(put.clone()), (number, put));
+            return Ok(());
         }
-        self.next += 1;
+        let result = match result.map_err(Failure::from) {
+            Ok(_) => Ok(true),
+            Err(Failure::Conflict(_)) if self.condition == Condition::Absent => Ok(false),
+            Err(failure) => Err(failure),
+        };
+        self.has_failed |= result.is_err();
+        self.keys.remove(put.key());
+        self.results.insert(number, Some(result));
+        while let Some(first) = self.results.first_entry().filter(|first| first.get().is_some()) {
+            let (number, result) = first.remove_entry();
+            self.next = number;
+            let is_written = result.expect("it has a result").map_err(Stopped::Store)?;
+            *(if is_written { &mut self.written } else { &mut self.skipped }) += 1;
+            self.next += 1;
+        }
         Ok(())
     }
 }
@@ -215,32 +261,6 @@ fn parse(text: &[u8]) -> Result<Parsed, String> {
     let key = line.key().ok_or(": it must have exactly one of `key` and `key_base64`")?;
     let value = line.value().ok_or(": it must have exactly one of `value` and `value_base64`")?;
     Ok((key, value, line.ttl()))
-}
-
-/// Writes one key. Returns the number of its line, and whether it was written.
-async fn write(
-    client: Client,
-    number: u64,
-    key: Vec<u8>,
-    value: Vec<u8>,
-    ttl: Option<Duration>,
-    condition: Condition,
-) -> (u64, Result<bool, Failure>) {
-    let options = PutOptions { ttl, condition, ..PutOptions::default() };
-    let value = Bytes::from(value);
-    // At a request limit, the writes take turns, and one of them can wait for longer than its timeout.
-    let written = loop {
-        match client.put_with(&key, value.clone(), &options).await {
-            Err(error) if is_rate_limited(&error) => {}
-            result => break result,
-        }
-    };
-    let result = match written.map_err(Failure::from) {
-        Ok(_) => Ok(true),
-        Err(Failure::Conflict(_)) if condition == Condition::Absent => Ok(false),
-        Err(failure) => Err(failure),
-    };
-    (number, result)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ use crate::bulk::Touched;
 use crate::error::{Error, Result};
 use crate::options::{DeleteOptions, Item, PutOptions, Written};
 use crate::scan::{Entry, Scan};
-use crate::{client, lock, txn};
+use crate::{batch, client, lock, txn};
 
 /// Timeout for releasing a dropped lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -117,6 +117,11 @@ impl Client {
     /// Deletes a key under conditions. Returns whether it existed.
     pub fn delete_with(&self, key: impl AsRef<[u8]>, options: &DeleteOptions) -> Result<bool> {
         self.wait(self.client.delete_with(key, options))
+    }
+
+    /// Runs independent gets, puts and deletes. See [`Client::batch`](crate::Client::batch).
+    pub fn batch(&self, operations: impl IntoIterator<Item = batch::Operation>) -> Vec<Result<batch::Outcome>> {
+        self.wait(self.client.batch(operations))
     }
 
     /// Sets the remaining time of keys. See [`Client::touch`](crate::Client::touch).

@@ -1,6 +1,7 @@
 //! The retry loop. Retries a call while that is safe, up to its deadline and attempt limit.
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::time::Duration;
 
 use annulus_api::header::{CLUSTER, IDEMPOTENCY_AGE, IDEMPOTENCY_KEY};
@@ -17,7 +18,7 @@ use crate::error::Error;
 use crate::missing_leader;
 use crate::readiness::is_suspicious;
 use crate::response_memory::ResponseMemory;
-use crate::transport::{Message, Reply, Transport};
+use crate::transport::{Message, Reply, Transport, left_member, timed_out};
 use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
 
 /// Initial backoff between two rounds of attempts. Doubles after each round.
@@ -282,18 +283,53 @@ impl Call<'_> {
         // has an idempotency key, and its caller repeats it.
         let needs_response =
             matches!(self.safety, Safety::Once | Safety::Guarded) && !message.headers.contains_key(IDEMPOTENCY_KEY);
-        let failed = async {
+        let mut failed = pin!(async {
             tokio::select! {
                 () = directory.frozen(table, to, may_retry) => {}
                 () = directory.unready(table, to, may_retry && !needs_response) => {}
             }
+        });
+        let of_key = table.ring.has_batches().then(|| directory.combiner.begin(&message)).flatten();
+        let mut combined = None;
+        if let Some(attempt) = of_key.as_ref().filter(|attempt| attempt.may_combine(&message)) {
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            combined = tokio::select! {
+                biased;
+                sent = attempt.combine(to, &table.cluster, &message) => sent.map(|sent| sent.map(|reply| self.count(reply))),
+                () = sleep_until(deadline) => Some(Err(timed_out(timeout))),
+                () = &mut failed => Some(Err(left_member())),
+            };
+        }
+        let sent = match combined {
+            Some(sent) => sent,
+            // Boxed, because a batch keeps thousands of these futures.
+            None => {
+                Box::pin(transport.send_with(
+                    to,
+                    &message,
+                    Some(&table.cluster),
+                    deadline,
+                    failed,
+                    &self.response_memory,
+                ))
+                .await
+            }
         };
-        let sent =
-            transport.send_with(to, &message, Some(&table.cluster), deadline, failed, &self.response_memory).await;
+        if let (Some(attempt), Ok(reply)) = (of_key, &sent) {
+            attempt.end(&message, reply);
+        }
         if is_suspicious(&message, &sent) {
             directory.suspect(table, to);
         }
         sent
+    }
+
+    /// Applies the memory limit to a reply from a batch.
+    fn count(&self, mut reply: Reply) -> Reply {
+        match self.response_memory.hold(std::mem::take(&mut reply.body)) {
+            Ok(body) => Reply { body, ..reply },
+            Err(limit) => Reply { exceeded_limit: Some(limit), ..reply },
+        }
     }
 
     /// Refreshes the ring after a member failed to respond, so that the next attempt can use another member.

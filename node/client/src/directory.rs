@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::combine::Combiner;
 use crate::error::Error;
 use crate::fetch::{Failures, Fetched, NoRing, fetch};
 use crate::liveness::Liveness;
@@ -79,6 +80,7 @@ pub(crate) struct Directory {
     /// Address that reported this epoch, and so has that ring.
     epoch_source: Mutex<Option<Authority>>,
     pub(crate) reach: Reach,
+    pub(crate) combiner: Combiner,
     liveness: Liveness,
     readiness: Readiness,
     lookups: Lookups,
@@ -110,6 +112,7 @@ impl Directory {
             liveness: Liveness::new(transport.clone(), reach.clone()),
             readiness: Readiness::new(transport.clone(), reach.clone()),
             lookups: Lookups::default(),
+            combiner: Combiner::new(transport.clone()),
             transport,
             seeds,
             sidecar: OnceLock::new(),

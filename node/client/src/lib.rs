@@ -17,6 +17,7 @@
 //! - [`Moment`] reads all keys as they were at one time.
 //! - [`Admin`](admin::Admin) changes the members of a store. [`Nodes`](node::Nodes) queries individual nodes.
 //! - [`keyspaces`] manages the keyspaces that clients of etcd use.
+//! - [`batch`] runs many independent gets, puts and deletes.
 //! - [`check`] describes the checks of the replicas, and the damage that members have found.
 //! - [`Sidecar`](sidecar::Sidecar) serves the store on localhost, for applications without a client library.
 //!
@@ -48,6 +49,7 @@
 pub mod admin;
 #[cfg(feature = "admin")]
 pub mod backup;
+pub mod batch;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod bulk;
@@ -55,6 +57,7 @@ mod call;
 #[cfg(feature = "admin")]
 pub mod check;
 mod client;
+mod combine;
 mod connection;
 mod directory;
 mod error;

@@ -111,6 +111,11 @@ impl ResponseMemory {
         self.quota.as_ref().map(|quota| quota.take(bytes).ok_or(MemoryLimit::Full(quota.limit()))).transpose()
     }
 
+    /// Counts a body that is already in memory.
+    pub(crate) fn hold(&self, body: Bytes) -> Result<Bytes, MemoryLimit> {
+        Ok(self.reserve(body.len())?.into_iter().fold(body, |body, memory| memory.hold(body)))
+    }
+
     /// Reads a complete body into memory.
     pub(crate) async fn collect<B>(&self, mut body: B) -> Result<Bytes, ReadError<B::Error>>
     where

@@ -24,6 +24,7 @@ pub struct Ring {
     leaderless: Vec<Option<bool>>,
     moves: Vec<Move>,
     max_value_bytes: Option<usize>,
+    has_batches: bool,
     faults: Vec<Fault>,
 }
 
@@ -39,12 +40,13 @@ impl PartialEq for Ring {
             leaderless,
             moves,
             max_value_bytes,
+            has_batches,
             faults: _,
         } = self;
         (cluster, epoch, replication_factor, members)
             == (&other.cluster, &other.epoch, &other.replication_factor, &other.members)
-            && (assignments, leaderless, moves, max_value_bytes)
-                == (&other.assignments, &other.leaderless, &other.moves, &other.max_value_bytes)
+            && (assignments, leaderless, moves, max_value_bytes, has_batches)
+                == (&other.assignments, &other.leaderless, &other.moves, &other.max_value_bytes, &other.has_batches)
     }
 }
 
@@ -195,6 +197,11 @@ impl Ring {
         self.max_value_bytes
     }
 
+    /// Whether all members serve `POST /v1/batch`.
+    pub(crate) fn has_batches(&self) -> bool {
+        self.has_batches
+    }
+
     /// Returns the faults that the responding member knew at that time. [`Client::ring`](crate::Client::ring) can return a cached ring.
     pub fn faults(&self) -> &[Fault] {
         &self.faults
@@ -237,6 +244,7 @@ fn read_ring(body: api::Ring<'_>) -> Result<Ring, RingError> {
         members,
         moves: body.moves.into_iter().map(read_move).collect(),
         max_value_bytes: body.max_value_bytes,
+        has_batches: body.batches,
         faults: body.faults.into_iter().map(Fault::from_body).collect(),
     })
 }
@@ -301,6 +309,7 @@ impl Serialize for Ring {
             assignments: assignments.collect(),
             moves: moves.collect(),
             max_value_bytes: self.max_value_bytes,
+            batches: self.has_batches,
             disk: None,
             faults: self.faults.iter().map(Fault::to_body).collect(),
         };

@@ -123,6 +123,16 @@ impl Transport {
         self.send_with(to, message, None, deadline, std::future::pending(), &memory).await
     }
 
+    /// Sends a message, and returns the start of its response. It has no time limit.
+    pub(crate) async fn open(
+        &self,
+        to: &Authority,
+        message: &Message,
+        cluster: &HeaderValue,
+    ) -> Result<Response<Incoming>, Failure> {
+        self.request(|| request(to, message, Some(cluster), Upload::new(message.body.clone()))).await
+    }
+
     /// Like [`Transport::send`], with a cluster id and a memory limit. A response over the limit is returned without
     /// its body. The wait for the response also ends when `frozen` does.
     pub(crate) async fn send_with(
@@ -146,16 +156,15 @@ impl Transport {
         };
         let response = tokio::select! {
             biased;
-            response = progress.wait(self.request(request), timeout) => {
-                response.ok_or_else(|| Failure::NoReply(format!("no response within {}", ttl_text(timeout))))??
-            }
-            () = frozen => return Err(Failure::NoReply("no response, although other members respond".to_owned())),
+            response = progress.wait(self.request(request), timeout) => response.ok_or_else(|| timed_out(timeout))??,
+            () = frozen => return Err(left_member()),
         };
         let (parts, body) = response.into_parts();
         let body = Download::new(body, timeout.max(MIN_READ_TIMEOUT));
-        let reply = |body, long_body, exceeded_limit| {
-            let (status, headers) = (parts.status, parts.headers);
-            Reply { status, headers, body, long_body, exceeded_limit, sent, after_unknown_attempt: false }
+        let reply = |body, long_body, exceeded_limit| Reply {
+            long_body,
+            exceeded_limit,
+            ..Reply::new(parts.status, parts.headers, body, sent)
         };
         if message.method == Method::GET && parts.status.is_success() && response_memory.should_stream(&body) {
             return Ok(match response_memory.stream(body, to) {
@@ -175,6 +184,16 @@ impl Transport {
         };
         Ok(reply(body, None, exceeded_limit))
     }
+}
+
+/// Returns the failure of an attempt that has used up its time.
+pub(crate) fn timed_out(timeout: Duration) -> Failure {
+    Failure::NoReply(format!("no response within {}", ttl_text(timeout)))
+}
+
+/// Returns the failure of an attempt whose member is frozen or not ready.
+pub(crate) fn left_member() -> Failure {
+    Failure::NoReply("no response, although other members respond".to_owned())
 }
 
 /// Classifies an error from hyper.
@@ -210,6 +229,10 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 }
 
 impl Reply {
+    pub(crate) fn new(status: StatusCode, headers: HeaderMap, body: Bytes, sent: BootInstant) -> Self {
+        Self { status, headers, body, long_body: None, exceeded_limit: None, sent, after_unknown_attempt: false }
+    }
+
     /// Returns the epoch of the responding node's map.
     pub(crate) fn epoch(&self) -> Option<u64> {
         self.headers.get(EPOCH)?.to_str().ok()?.parse().ok()

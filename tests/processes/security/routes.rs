@@ -28,6 +28,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
             ("moment", "/v1/kv?prefix=a&moment=0000000000000001", Value::Null),
         ],
         Route::List => one("/v1/kv?prefix=a", Value::Null),
+        Route::Batch => one(path, json!({"items": [{"get": {"key": "a"}}]})),
         Route::Touch => {
             let [a, b] = ["a", "b"].map(|key| json!({"key": key, "ttl_ms": null}));
             vec![("", path, json!({"keys": [a]})), ("a and b", path, json!({"keys": [a, b]}))]

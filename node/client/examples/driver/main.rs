@@ -5,11 +5,10 @@ mod operations;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use annulus_client::Error;
 use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
-use operations::{Failure, Objects};
+use operations::{Failure, Objects, meaning};
 
 fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -48,17 +47,4 @@ fn respond(number: u64, result: Result<Value, Failure>) {
         Err(Failure::Panicked) => ("other", "the driver has panicked".to_owned()),
     };
     println!("{}", json!({"n": number, "error": error, "text": text}));
-}
-
-fn meaning(error: &Error) -> &'static str {
-    match error {
-        Error::ConditionFailed { .. } => "condition-failed",
-        Error::LockHeld(_) => "lock-held",
-        Error::StaleToken(_) | Error::LockNotHeld(_) => "lock-lost",
-        Error::OutcomeUnknown { .. } => "outcome-unknown",
-        error if error.is_denied() || error.is_tls_failure() => "denied",
-        Error::Unavailable { .. } | Error::TxnConflict { .. } => "unavailable",
-        Error::InvalidKey(_) | Error::InvalidOption { .. } | Error::Refused(_) => "invalid",
-        _ => "other",
-    }
 }

@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use annulus_client::batch::{self, Operation};
 use annulus_client::lock::{Fence, Lock};
 use annulus_client::txn::Outcome;
 use annulus_client::watch::{Event, Follow, Kind, Watch};
-use annulus_client::{Client, Condition, Entry, Error, Moment, PutOptions, Scan, Version};
+use annulus_client::{Client, Condition, Entry, Error, Item, Moment, PutOptions, Scan, Version};
 use serde_json::{Value, json};
 
 /// The reason why an operation has no result.
@@ -76,11 +77,12 @@ impl Objects {
             "close" => forget(self.clients.take(&request["client"])),
             "get" => {
                 let item = if let Some(moment) = moment { moment.get(key).await? } else { client().get(key).await? };
-                item.map_or(Value::Null, |item| json!({"value": lossy(&item.value), "version": item.version.0}))
+                item.map_or(Value::Null, item_json)
             }
             "scan" => scan(moment, client, prefix).await?,
             "put" => self.put(request, client).await?,
             "delete" => json!(client().delete(key).await?),
+            "batch" => batch(&client(), request).await,
             "increment" => increment(&client(), key, request["by"].as_i64().expect("a number")).await?,
             "txn" => txn(&client(), request).await?,
             "acquire" => self.acquire(client(), request).await?,
@@ -111,12 +113,7 @@ impl Objects {
             Some((client, fence)) => (client, Some(fence)),
             None => (client(), None),
         };
-        let condition = match request["if_version"].as_u64() {
-            Some(version) => Condition::Version(Version(version)),
-            None if request["if_absent"] == true => Condition::Absent,
-            None => Condition::Always,
-        };
-        let options = PutOptions { ttl: request.get("ttl_ms").map(millis), condition, fence, ..PutOptions::default() };
+        let options = put_options(request, fence);
         let written = client.put_with(text(&request["key"]), text(&request["value"]).to_owned(), &options).await?;
         Ok(json!(written.version.0))
     }
@@ -148,6 +145,36 @@ async fn scan(moment: Option<Moment>, client: impl Fn() -> Client, prefix: &str)
         entries.extend(page.entries);
     }
     Ok(values(entries))
+}
+
+async fn batch(client: &Client, request: &Value) -> Value {
+    let operations =
+        request["items"].as_array().expect("a list").iter().map(|item| match (text(&item["op"]), text(&item["key"])) {
+            ("get", key) => Operation::get(key),
+            ("put", key) => Operation::put_with(key, text(&item["value"]).to_owned(), put_options(item, None)),
+            (_, key) => Operation::delete(key),
+        });
+    let results = client.batch(operations).await.into_iter().map(|result| match result {
+        Ok(batch::Outcome::Get(item)) => json!({"ok": item.map(item_json)}),
+        Ok(batch::Outcome::Put(written)) => json!({"ok": written.version.0}),
+        Ok(batch::Outcome::Delete(existed)) => json!({"ok": existed}),
+        Ok(_) => json!({"error": "other"}),
+        Err(error) => json!({"error": meaning(&error)}),
+    });
+    results.collect()
+}
+
+fn put_options(request: &Value, fence: Option<Fence>) -> PutOptions {
+    let condition = match request["if_version"].as_u64() {
+        Some(version) => Condition::Version(Version(version)),
+        None if request["if_absent"] == true => Condition::Absent,
+        None => Condition::Always,
+    };
+    PutOptions { ttl: request.get("ttl_ms").map(millis), condition, fence, ..PutOptions::default() }
+}
+
+fn item_json(item: Item) -> Value {
+    json!({"value": lossy(&item.value), "version": item.version.0})
 }
 
 async fn increment(client: &Client, key: &str, by: i64) -> Result {
@@ -211,4 +238,18 @@ fn lossy(bytes: &[u8]) -> String {
 
 fn millis(field: &Value) -> Duration {
     Duration::from_millis(field.as_u64().expect("a number of milliseconds"))
+}
+
+/// Returns the name of an error in the protocol.
+pub fn meaning(error: &Error) -> &'static str {
+    match error {
+        Error::ConditionFailed { .. } => "condition-failed",
+        Error::LockHeld(_) => "lock-held",
+        Error::StaleToken(_) | Error::LockNotHeld(_) => "lock-lost",
+        Error::OutcomeUnknown { .. } => "outcome-unknown",
+        error if error.is_denied() || error.is_tls_failure() => "denied",
+        Error::Unavailable { .. } | Error::TxnConflict { .. } => "unavailable",
+        Error::InvalidKey(_) | Error::InvalidOption { .. } | Error::Refused(_) => "invalid",
+        _ => "other",
+    }
 }

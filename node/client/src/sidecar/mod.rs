@@ -54,6 +54,7 @@
 //! Members and sidecars need the same limits on clients, and share that code in `annulus-http`. The rest is separate,
 //! because a member runs many threads without shared state, while a sidecar runs one.
 
+mod batch;
 mod edge;
 mod limits;
 mod locks;

@@ -193,6 +193,11 @@ pub(super) async fn write(edge: &Edge, parts: Parts, body: &mut RequestBody) -> 
     let _slot = edge.resources.admit(Route::Key)?;
     let read = edge.resources.read_body(body, MAX_KEY_BODY_BYTES).await;
     let (body, _reservation) = read.map_err(|problem| with_limit_of_store(edge, problem))?;
+    write_value(edge, parts, body).await
+}
+
+/// Handles a write of one key that is admitted, and whose body is read.
+pub(super) async fn write_value(edge: &Edge, parts: Parts, body: Bytes) -> Result<Response, Problem> {
     let key = parts.uri.path();
     let key = Route::Key.parameter(key);
     let has_invalid_escape = query::has_invalid_escape(key);

@@ -22,7 +22,7 @@ use super::limits::SERVER;
 use super::locks::handlers;
 use super::metrics::Metrics;
 use super::problem::{Kind, Problem};
-use super::{openapi, probes, relay};
+use super::{batch, openapi, probes, relay};
 use crate::error::Error;
 
 /// Pause between two attempts to find a store.
@@ -78,7 +78,7 @@ fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
 
 impl Edge {
     /// Responds to one request of a connection.
-    async fn respond(&self, port: Port, connection: &Connection, request: Request<RequestBody>) -> Response {
+    async fn respond(self: &Arc<Self>, port: Port, connection: &Connection, request: Request<RequestBody>) -> Response {
         let started = Instant::now();
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
@@ -99,7 +99,7 @@ impl Edge {
     }
 
     async fn dispatch(
-        &self,
+        self: &Arc<Self>,
         port: Port,
         connection: &Connection,
         route: Route,
@@ -135,6 +135,7 @@ impl Edge {
             (Route::Renewals, _) => handlers::renew_many(self, parts, body).await,
             (Route::Lock, &Method::DELETE) => handlers::release(self, parts).await,
             (Route::Watch, _) => super::watch::start(self, parts).await,
+            (Route::Batch, _) => batch::post(self, parts, body).await,
             (Route::NewTxn, _) => relay::txn(self, parts, body).await,
             (Route::Key, &Method::PUT | &Method::DELETE) => relay::write(self, parts, body).await,
             (Route::Touch | Route::Moments, _) | (Route::List | Route::Moment, &Method::DELETE) => {

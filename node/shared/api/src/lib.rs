@@ -20,6 +20,7 @@
 pub mod activity;
 pub mod admin;
 pub mod backup;
+pub mod batch;
 mod bounded_list;
 pub mod check;
 pub mod fault;

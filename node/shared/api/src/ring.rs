@@ -62,6 +62,9 @@ pub struct Ring<'a> {
     /// Largest value that this member accepts. Only in the current ring.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_value_bytes: Option<usize>,
+    /// True if all members serve `POST /v1/batch`. Only in the current ring.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub batches: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
     /// The faults in the store that this member knows. Omitted if there are none.

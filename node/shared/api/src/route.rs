@@ -137,6 +137,11 @@ routes! {
         name: "touch", path: "/v1/touch", ports: CLIENT, relay: Relay::AnyMember,
         operations: const { &[operation("POST", Right::WriteKeys)] },
     }
+    /// Independent requests for several keys.
+    Batch {
+        name: "batch", path: "/v1/batch", ports: CLIENT, relay: Relay::AnyMember,
+        operations: const { &[operation("POST", Right::EachOperation)] },
+    }
     /// A lock.
     Lock {
         name: "lock", path: "/v1/locks/{name}", ports: CLIENT, relay: Relay::Leader,

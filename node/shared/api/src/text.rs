@@ -10,6 +10,14 @@ pub fn encode(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
     std::str::from_utf8(bytes).map_or_else(|_| (None, Some(STANDARD.encode(bytes))), |text| (Some(text.into()), None))
 }
 
+/// Like [`encode`], but also uses base64 for text with control characters, each of which has six bytes in JSON.
+pub fn encode_compact(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
+    // Without an early exit, the compiler checks many bytes at once.
+    let has_control =
+        bytes.iter().fold(false, |found, byte| found | (*byte < b' ') & (*byte != b'\n') & (*byte != b'\t'));
+    if has_control { (None, Some(STANDARD.encode(bytes))) } else { encode(bytes) }
+}
+
 /// Like [`encode`], but copies the text.
 pub fn encode_owned(bytes: &[u8]) -> (Option<String>, Option<String>) {
     let (text, base64) = encode(bytes);

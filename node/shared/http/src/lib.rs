@@ -13,6 +13,7 @@
 //! This crate knows nothing about keys, locks or clusters, and it never retries or forwards a request.
 
 pub mod authority;
+pub mod batch;
 mod body;
 mod closable;
 pub mod connection;

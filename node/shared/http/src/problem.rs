@@ -99,6 +99,11 @@ impl Problem {
         self.0.headers.contains_key(RETRY_AFTER) || self.0.kind.status().is_server_error()
     }
 
+    /// Returns the time of `Retry-After`.
+    pub fn retry_after_ms(&self) -> Option<u64> {
+        Some(1000 * self.0.headers.get(RETRY_AFTER)?.to_str().ok()?.parse::<u64>().ok()?)
+    }
+
     /// Returns the human-readable explanation.
     pub fn detail(&self) -> &str {
         &self.0.detail
@@ -131,7 +136,8 @@ impl Problem {
         serde_json::to_value(self.body()).expect("strings and numbers always serialise")
     }
 
-    fn body(&self) -> problem::Problem<'_> {
+    /// The same JSON as a part of another body.
+    pub fn body(&self) -> problem::Problem<'_> {
         let Inner { kind, detail, cause, fields, .. } = &*self.0;
         problem::Problem {
             cause: cause.map(Cow::Borrowed),

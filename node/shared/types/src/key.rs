@@ -16,6 +16,10 @@ pub const MAX_SCAN_KEYS: u32 = 1000;
 pub const MAX_TOUCHED: usize = 256;
 /// Largest JSON body of a touch request, in bytes: the longest keys, each byte written as `\u00XX`.
 pub const MAX_TOUCH_BODY_BYTES: usize = MAX_TOUCHED * (6 * MAX_KEY_BYTES + 64) + 64;
+/// Maximum number of items in a batch.
+pub const MAX_BATCH_ITEMS: usize = 256;
+/// Largest JSON body of a batch, in bytes.
+pub const MAX_BATCH_BODY_BYTES: usize = 4 * 1024 * 1024;
 /// Longest time to live: 10 years, in milliseconds. The shortest is one millisecond.
 pub const MAX_TTL_MS: u64 = 10 * 365 * 24 * 3600 * 1000;
 

@@ -38,6 +38,8 @@ use crate::bugs::{Bug, planted};
 use crate::map::change::Reason;
 use crate::map::model::Map;
 
+/// The level from which all members serve batches.
+pub const BATCH_LEVEL: u16 = 16;
 /// The level with the formats for large stores.
 pub const LARGE_STORE_LEVEL: u16 = 9;
 /// The level from which all members can continue a reset from its ids.

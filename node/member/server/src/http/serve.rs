@@ -28,7 +28,7 @@ use super::admission::visit::Visit;
 use super::admission::{Identity, admit};
 use super::info::{console, openapi, probes, ring};
 use super::insight::metrics::InsightMetrics;
-use super::keys::{delete_prefix, kv, scan, touch};
+use super::keys::{batch, delete_prefix, kv, scan, touch};
 use super::locks::fence::Claim;
 use super::locks::{self, lock, renewals};
 use super::protocol::headers::Headers;
@@ -153,7 +153,12 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     /// Responds to one request of a connection.
-    async fn respond(&self, gate: &Rc<Gate>, connection: &Connection, request: Request<RequestBody>) -> Response {
+    async fn respond(
+        self: &Rc<Self>,
+        gate: &Rc<Gate>,
+        connection: &Connection,
+        request: Request<RequestBody>,
+    ) -> Response {
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
         let route = Route::of(self.port.into(), parts.uri.path());
@@ -186,7 +191,11 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     /// Calls the handler if the request is admitted. Writes admin actions, and the handler's denials, to the audit log.
-    async fn admit_and_handle(&self, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
+    async fn admit_and_handle(
+        self: &Rc<Self>,
+        received: &Received<'_>,
+        body: &mut RequestBody,
+    ) -> Result<Response, Problem> {
         let Received { gate, connection, exchange, visit, route, parts, headers } = *received;
         let right = Target::Route(route).right(&parts.method);
         let identify = |policy: &InEffect| {
@@ -251,12 +260,13 @@ impl<R: Router + 'static> Edge<R> {
         Ok(())
     }
 
-    async fn handle(&self, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
+    async fn handle(self: &Rc<Self>, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
         let Received { exchange, visit, route, parts, headers, .. } = *received;
         let caller = visit.caller();
         match route {
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, visit, parts, headers).await,
             Route::List => scan::handle(self, visit, parts).await,
+            Route::Batch => batch::post(self, visit, parts, headers, body, exchange).await,
             Route::Touch => touch::post(self, visit, parts, headers, body, exchange).await,
             Route::Lock | Route::LockRenew => lock::handle(self, visit, route, parts, headers, body).await,
             Route::Locks => locks::view::list(self, caller, parts.uri.query()).await,

@@ -16,7 +16,8 @@ use super::policy;
 use crate::problem::Problem;
 use crate::watch::EventName;
 use crate::{
-    Id, Page, activity, admin, backup, check, key, keyspace, lock, overview, plan, recovery, ring, txn, usage, watch,
+    Id, Page, activity, admin, backup, batch, check, key, keyspace, lock, overview, plan, recovery, ring, txn, usage,
+    watch,
 };
 
 const PATHS: &str = include_str!("paths.json");
@@ -39,6 +40,7 @@ fn schemas() -> BTreeMap<String, Schema> {
     }
     type Object = Map<String, Value>;
     add!(key::KeysDeleted, key::Touch<Vec<key::KeyTtl>>, key::Touched<Problem>, WatchEvent, ring::Ring);
+    add!(batch::Batch<Vec<batch::BatchItem>>, batch::BatchResult<Problem>);
     add!(lock::LockWish, lock::LockGranted, lock::LockPlace, lock::LockRenewal, lock::LockRenewed);
     add!(lock::LockRenewals<Vec<lock::NamedRenewal>>, lock::LocksRenewed<Problem>);
     add!(txn::Txn, txn::TxnDone, txn::TxnFate, txn::TxnList, plan::Plan, plan::History);

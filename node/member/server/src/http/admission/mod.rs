@@ -62,7 +62,7 @@ pub(super) async fn admit<R: Router>(
     visit: &Visit<'_>,
     identify: impl FnOnce(&InEffect) -> Result<Identity, Rejected>,
 ) -> Result<Option<KeyspaceAccess>, Problem> {
-    let (security, target, method) = (&edge.resources.security, visit.target, &visit.parts.method);
+    let (security, target, method) = (&edge.resources.security, visit.target, visit.method);
     if target.needs_policy(method) && !(edge.port == Port::Admin && gate.is_system()) {
         wait_for_policy(edge).await?;
     }
@@ -97,10 +97,10 @@ async fn wait_for_policy<R: Router>(edge: &Edge<R>) -> Result<(), Problem> {
 }
 
 /// Counts a request toward the limit of its subject.
-fn check_rate(visit: &Visit<'_>) -> Result<(), Problem> {
+pub(super) fn check_rate(visit: &Visit<'_>) -> Result<(), Problem> {
     let Some(subject) = visit.caller().subject() else { return Ok(()) };
     let Some(limit) = visit.policy().limits.requests_per_second(subject) else { return Ok(()) };
-    let class = visit.target.class(&visit.parts.method);
+    let class = visit.target.class(visit.method);
     if visit.resources.limiter.rates().admit(visit.started, subject, limit, class) {
         return Ok(());
     }

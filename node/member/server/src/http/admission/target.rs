@@ -38,8 +38,8 @@ impl Target {
     /// Whether a request to the client port counts toward the limit of its subject.
     pub(super) fn is_limited(self) -> bool {
         match self {
-            // Clients need the ring to start, and sidecars to stay ready.
-            Self::Route(route) => route.is_v1() && route != Route::Ring,
+            // Clients need the ring to start, and sidecars to stay ready. A batch counts its items.
+            Self::Route(route) => route.is_v1() && !matches!(route, Route::Ring | Route::Batch),
             Self::Etcd(_) => true,
         }
     }
@@ -60,6 +60,8 @@ impl Target {
             Self::Route(Route::Ring | Route::Top | Route::Usage | Route::Slow | Route::Audit | Route::Overview) => {
                 false
             }
+            // Each of its items is a visit.
+            Self::Route(Route::Batch) => false,
             Self::Route(route) => route.is_v1(),
             Self::Etcd(method) => !matches!(method, Health | HealthWatch | Probe | Version | Other),
         }

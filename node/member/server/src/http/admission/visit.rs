@@ -13,6 +13,7 @@ use annulus_api::route::Route;
 use annulus_http::{Kind, Problem};
 use annulus_types::keyspace;
 use bytes::Bytes;
+use http::Method;
 use http::header::USER_AGENT;
 use http::request::Parts;
 
@@ -49,6 +50,8 @@ pub(crate) struct Visit<'a> {
     pub(crate) started: Instant,
     pub(super) target: Target,
     pub(super) parts: &'a Parts,
+    /// For an item of a batch, it differs from the method in `parts`.
+    pub(super) method: &'a Method,
     port: Port,
     pub(super) source: Option<SocketAddr>,
     /// The sender, and the policy by which it was identified.
@@ -65,6 +68,13 @@ pub(crate) struct Visit<'a> {
     response: Cell<Option<(u16, Duration)>>,
 }
 
+/// The head and the identity of a batch, for the visits of its items.
+pub(crate) struct Sender {
+    parts: Parts,
+    source: Option<SocketAddr>,
+    identity: (Rc<Caller>, Arc<InEffect>),
+}
+
 impl<'a> Visit<'a> {
     pub(crate) fn new<R>(edge: &'a Edge<R>, target: Target, parts: &'a Parts, source: Option<SocketAddr>) -> Self {
         let started = Instant::now();
@@ -76,6 +86,7 @@ impl<'a> Visit<'a> {
             started,
             target,
             parts,
+            method: &parts.method,
             port: edge.port,
             source,
             identity,
@@ -88,6 +99,19 @@ impl<'a> Visit<'a> {
         }
     }
 
+    /// Starts the visit of an item of a batch. It counts as a request for one key.
+    pub(crate) fn of_item<R>(edge: &'a Edge<R>, sender: &'a Sender, method: &'a Method) -> Self {
+        let mut visit = Self::new(edge, Target::Route(Route::Key), &sender.parts, sender.source);
+        (visit.method, visit.identity) = (method, sender.identity.clone().into());
+        visit
+    }
+
+    /// Returns the parts of an admitted request that its items need.
+    pub(crate) fn sender(&self) -> Sender {
+        let identity = self.identity.get().expect("the request was admitted").clone();
+        Sender { parts: self.parts.clone(), source: self.source, identity }
+    }
+
     /// Sets the sender, and the policy by which it was identified.
     pub(super) fn set_identity(&self, caller: Rc<Caller>, policy: Arc<InEffect>) {
         self.identity.get_or_init(|| (caller, policy));
@@ -96,7 +120,7 @@ impl<'a> Visit<'a> {
     /// Describes the request for the audit log.
     pub(crate) fn event(&self) -> Event<'_> {
         let subject = self.identity.get().and_then(|(caller, _)| caller.subject());
-        Event { subject, ..self.target.event(&self.parts.method, self.port, self.source) }
+        Event { subject, ..self.target.event(self.method, self.port, self.source) }
     }
 
     /// Writes a problem to the audit log if it denies access to the caller.
@@ -199,13 +223,13 @@ impl<'a> Visit<'a> {
             Target::Route(route) => (route as usize, route.declaration().name),
             Target::Etcd(call) => (Route::ALL.len() + call as usize, call.name()),
         };
-        self.resources.metrics.http.observe(index, name, &self.parts.method, status, took);
+        self.resources.metrics.http.observe(index, name, self.method, status, took);
     }
 
     fn record_sample(&self) {
         let (mut names, client) = (self.names.take(), self.client());
         let is_write = match names.is_empty() {
-            true => self.target.class(&self.parts.method) != Class::Read,
+            true => self.target.class(self.method) != Class::Read,
             false => names.iter().any(|(_, _, load)| load.writes > 0.0),
         };
         let bytes = names.iter().filter(|(list, ..)| *list == List::Keys).map(|(_, _, load)| load.bytes).sum();
@@ -220,9 +244,10 @@ impl<'a> Visit<'a> {
     fn describe(&self, status: Option<u16>, took: Duration) -> SlowRequest {
         let (operation, in_path) = match self.target {
             Target::Route(route) => {
-                let has_name = matches!(route, Route::Key | Route::Lock | Route::LockRenew);
+                let is_item = self.parts.method != self.method;
+                let has_name = matches!(route, Route::Key | Route::Lock | Route::LockRenew) && !is_item;
                 let name = has_name.then(|| query::percent_decoded(route.parameter(self.parts.uri.path())).ok());
-                let method = route.operation(&self.parts.method).map_or("", |operation| operation.method);
+                let method = route.operation(self.method).map_or("", |operation| operation.method);
                 (format!("{method} {}", route.path()), name.flatten())
             }
             Target::Etcd(method) => (method.name().to_owned(), None),

@@ -7,6 +7,7 @@ use annulus_api::fault::Fault;
 use annulus_api::ring::{Assignment, Disk, MemberState, Move, Ring, RingMember};
 use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::map::Map;
+use annulus_core::map::level::BATCH_LEVEL;
 use annulus_core::recovery::Rejection;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
@@ -19,6 +20,7 @@ use crate::router::{Leadership, NodeStatus, Router};
 #[derive(Default)]
 struct LocalInfo {
     max_value_bytes: Option<usize>,
+    batches: bool,
     disk: Option<Disk>,
     faults: Vec<Fault>,
 }
@@ -32,6 +34,7 @@ pub(crate) fn handle<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
     }
     let local = LocalInfo {
         max_value_bytes: Some(edge.resources.limits.max_value_bytes),
+        batches: map.level >= BATCH_LEVEL,
         disk: disk.map(|disk| Disk { free_bytes: disk.free_bytes, total_bytes: disk.total_bytes }),
         faults: edge.router.faults(),
     };
@@ -93,6 +96,7 @@ fn ring_json(map: &Map, leadership: impl Fn(PartitionId) -> Leadership, local: L
         assignments: assignments.collect(),
         moves: moves.collect(),
         max_value_bytes: local.max_value_bytes,
+        batches: local.batches,
         disk: local.disk,
         faults: local.faults,
     };

@@ -28,8 +28,8 @@ use crate::http::reads::listing::ListRequest;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
 
-/// Number of keys that are deleted at the same time.
-const CONCURRENCY: usize = 64;
+/// Number of keys that are deleted at the same time. As in a batch, those of one partition share a message and a sync.
+const CONCURRENCY: usize = annulus_types::key::MAX_BATCH_ITEMS;
 
 /// Deletes up to one page of keys with the prefix.
 pub(crate) async fn handle<R: Router>(

@@ -68,15 +68,17 @@ async fn get<R: Router>(
     let conditions = headers.conditions(parts)?;
     let sampled = visit.is_sample().then(|| key.clone());
     let reply = edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await;
+    found(edge, item_of(reply, visit, sampled)?, &conditions, parts.method == Method::HEAD)
+}
+
+/// Returns the item in the reply to a get. `sampled` is its key, if the visit is a sample.
+pub(super) fn item_of(reply: Reply, visit: &Visit<'_>, sampled: Option<Key>) -> Result<Item, Problem> {
     if let Some(key) = sampled {
-        visit.count_key(
-            key.bytes(),
-            Access::Read,
-            if let Reply::Get(Some(item)) = &reply { item.value.len() } else { 0 },
-        );
+        let bytes = if let Reply::Get(Some(item)) = &reply { item.value.len() } else { 0 };
+        visit.count_key(key.bytes(), Access::Read, bytes);
     }
     match reply {
-        Reply::Get(Some(item)) => found(edge, item, &conditions, parts.method == Method::HEAD),
+        Reply::Get(Some(item)) => Ok(item),
         Reply::Get(None) => Err(not_found()),
         reply => Err(failure::of_key(&reply)),
     }
@@ -102,28 +104,25 @@ async fn put<R: Router>(
     // The reservation is held until the response, because the value stays in memory until then.
     let limit = edge.resources.limits.max_value_bytes;
     let read = edge.resources.read_body(body, limit).await;
-    let (value, _reservation) = read.map_err(|problem| too_large(problem, limit))?;
+    let (value, _reservation) = read
+        .map_err(|problem| if problem.kind() == Kind::BodyTooLarge { too_large(limit).closing() } else { problem })?;
     let idempotency_key = headers.idempotency_key.map(|key| visit.caller().idempotency_key(key));
-    visit.count_key(key.bytes(), Access::Write, value.len());
     let change = match ttl {
         Ttl::Set(ttl_ms) => Change::Put { value, ttl_ms },
         Ttl::Keep => Change::Update { value },
     };
-    let age_ms = write_age_ms(edge, headers)?;
+    let age_ms = supported_age_ms(edge, headers.write_age_ms()?)?;
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
-    KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await
+    KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await.map(Written::into_response)
 }
 
-/// Names the setting if a value is too large.
-fn too_large(problem: Problem, limit: usize) -> Problem {
-    if problem.kind() != Kind::BodyTooLarge {
-        return problem;
-    }
+/// Returns the problem of a value that is too large. It names the setting.
+pub(super) fn too_large(limit: usize) -> Problem {
     let detail = format!(
         "the value has more than {limit} bytes, the most that this store accepts; `maxValueBytes` in the StorageCluster, or \
          ANNULUS_MAX_VALUE_BYTES of each member, sets that limit; nothing was changed"
     );
-    Problem::new(Kind::BodyTooLarge, detail).with("limit", limit).closing()
+    Problem::new(Kind::BodyTooLarge, detail).with("limit", limit)
 }
 
 async fn delete<R: Router>(
@@ -139,30 +138,38 @@ async fn delete<R: Router>(
     let conditions = headers.write_conditions(parts)?;
     let claim = Claim::of(visit.caller(), headers)?;
     let idempotency_key = headers.idempotency_key.map(|key| visit.caller().idempotency_key(key));
-    visit.count_key(key.bytes(), Access::Write, 0);
-    let (change, age_ms) = (Change::Delete, write_age_ms(edge, headers)?);
+    let (change, age_ms) = (Change::Delete, supported_age_ms(edge, headers.write_age_ms()?)?);
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
-    KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await
+    KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await.map(Written::into_response)
 }
 
 /// Returns the time since the first attempt. Older releases can't decode it, so it is 0 until all members are updated.
-fn write_age_ms<R: Router>(edge: &Edge<R>, headers: &Headers<'_>) -> Result<u64, Problem> {
-    let age_ms = headers.write_age_ms()?;
+pub(super) fn supported_age_ms<R: Router>(edge: &Edge<R>, age_ms: u64) -> Result<u64, Problem> {
     Ok(if age_ms > 0 && edge.map()?.level >= 2 { age_ms } else { 0 })
 }
 
 /// A write of one key, until its partition has replied.
-struct KeyWrite<'a, R> {
-    edge: &'a Edge<R>,
-    visit: &'a Visit<'a>,
-    group: GroupId,
-    conditions: Conditions,
-    timeout: Duration,
+pub(super) struct KeyWrite<'a, R> {
+    pub(super) edge: &'a Edge<R>,
+    pub(super) visit: &'a Visit<'a>,
+    pub(super) group: GroupId,
+    pub(super) conditions: Conditions,
+    pub(super) timeout: Duration,
+}
+
+/// The result of a successful put or delete.
+pub(super) struct Written {
+    pub(super) status: StatusCode,
+    pub(super) version: Option<u64>,
+    pub(super) ttl_ms: Option<u64>,
 }
 
 impl<R: Router> KeyWrite<'_, R> {
     /// Writes under the lock that `claim` names, if there is one.
-    async fn run(self, write: Write, claim: Option<Claim>) -> Result<Response, Problem> {
+    pub(super) async fn run(self, write: Write, claim: Option<Claim>) -> Result<Written, Problem> {
+        let bytes =
+            if let Change::Put { value, .. } | Change::Update { value } = &write.change { value.len() } else { 0 };
+        self.visit.count_key(write.key.bytes(), Access::Write, bytes);
         let deadline = Instant::now() + self.timeout;
         // The rare steps are boxed, so that the future of each request is small.
         let fence = match claim {
@@ -205,7 +212,7 @@ impl<R: Router> KeyWrite<'_, R> {
         }
         match fence::problem_of(&reply, fence.as_ref()) {
             Some(problem) => Err(problem),
-            None => written(&reply),
+            None => Written::of(&reply),
         }
     }
 
@@ -287,16 +294,25 @@ fn add_ttl(response: &mut Response, ttl_ms: Option<u64>) {
     }
 }
 
-fn written(reply: &Reply) -> Result<Response, Problem> {
-    match reply {
-        Reply::Write(Outcome::Written { version, created, ttl_ms }) => {
-            let mut response = empty(if *created { StatusCode::CREATED } else { StatusCode::NO_CONTENT });
-            response.headers_mut().insert(ETAG, etag(*version));
-            add_ttl(&mut response, *ttl_ms);
-            Ok(response)
+impl Written {
+    fn of(reply: &Reply) -> Result<Self, Problem> {
+        match *reply {
+            Reply::Write(Outcome::Written { version, created, ttl_ms }) => {
+                let status = if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
+                Ok(Self { status, version: Some(version), ttl_ms })
+            }
+            Reply::Write(Outcome::Deleted) => Ok(Self { status: StatusCode::NO_CONTENT, version: None, ttl_ms: None }),
+            _ => Err(refused(reply)),
         }
-        Reply::Write(Outcome::Deleted) => Ok(empty(StatusCode::NO_CONTENT)),
-        reply => Err(refused(reply)),
+    }
+
+    fn into_response(self) -> Response {
+        let mut response = empty(self.status);
+        if let Some(version) = self.version {
+            response.headers_mut().insert(ETAG, etag(version));
+        }
+        add_ttl(&mut response, self.ttl_ms);
+        response
     }
 }
 

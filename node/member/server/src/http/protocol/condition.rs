@@ -41,6 +41,16 @@ impl Conditions {
         Ok(Self { if_match: read(headers, IF_MATCH)?, if_none_match: read(headers, IF_NONE_MATCH)? })
     }
 
+    /// Returns the headers' form of a partition's condition.
+    pub(crate) fn of(condition: Condition) -> Self {
+        match condition {
+            Condition::Always => Self::default(),
+            Condition::Exists => Self { if_match: Some(Tags::Any), if_none_match: None },
+            Condition::Absent => Self { if_match: None, if_none_match: Some(Tags::Any) },
+            Condition::Version(version) => Self { if_match: Some(Tags::Versions(vec![version])), if_none_match: None },
+        }
+    }
+
     /// Whether the key may have this version. `None`: the key does not exist.
     pub(crate) fn hold(&self, current: Option<u64>) -> bool {
         self.if_match.as_ref().is_none_or(|tags| tags.contain(current))

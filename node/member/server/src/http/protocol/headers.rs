@@ -146,6 +146,19 @@ impl<'a> Headers<'a> {
         })
     }
 
+    /// Rejects headers that a batch replaces with fields of its items.
+    pub(crate) fn check_for_batch(&self) -> Result<(), Problem> {
+        if self.is_conditional {
+            let detail =
+                "a batch accepts neither `If-Match` nor `If-None-Match`; give its items `if_version` or `if_exists`";
+            return Err(Problem::new(Kind::InvalidCondition, detail));
+        }
+        self.idempotency_key.map_or(Ok(()), |_| {
+            let detail = "a batch accepts no `Idempotency-Key`; give each of its writes an `idempotency_key`";
+            Err(Problem::new(Kind::InvalidHeader, detail).with("header", IDEMPOTENCY_KEY.as_str()))
+        })
+    }
+
     /// Returns the lease generation of the operator, or 0 for a manual request without the header.
     pub(crate) fn operator_fence(&self) -> Result<u64, Problem> {
         let Some(value) = self.operator_fence else { return Ok(0) };
