@@ -15,7 +15,7 @@ from ._async.client import AsyncClient
 from ._async.lock import AsyncLock
 from ._async.reads import AsyncMoment
 from ._async.watch import AsyncFollower, AsyncWatch
-from ._async.writes import AsyncTransaction
+from ._async.writes import AsyncBatch, AsyncTransaction
 from ._errors import (
     AccessDenied,
     AnnulusError,
@@ -33,19 +33,21 @@ from ._sync.client import Client
 from ._sync.lock import Lock
 from ._sync.reads import Moment
 from ._sync.watch import Follower, Watch
-from ._sync.writes import Transaction
+from ._sync.writes import Batch, Transaction
 from ._transaction import FailedCondition, Outcome
 from ._wire import Item, Listing
 
 __all__ = [
     "AccessDenied",
     "AnnulusError",
+    "AsyncBatch",
     "AsyncClient",
     "AsyncFollower",
     "AsyncLock",
     "AsyncMoment",
     "AsyncTransaction",
     "AsyncWatch",
+    "Batch",
     "Cancelled",
     "Client",
     "ConditionFailed",

@@ -23,10 +23,16 @@ T = TypeVar("T")
 
 
 class Wait(Protocol):
-    """A watch, a follower, or the wait for a lock."""
+    """A watch, a follower, a batch, or the wait for a lock."""
 
     def close(self) -> None:
         """Ends the wait."""
+
+
+def note_unknown_outcome(interruption: BaseException) -> None:
+    """Adds a note, which Python 3.11 and newer show. The exception belongs to the program, so its class must stay."""
+    if hasattr(interruption, "add_note"):
+        interruption.add_note("annulus: the outcome of the interrupted write is unknown")
 
 
 class Calls:
@@ -79,9 +85,8 @@ class Calls:
         except AnnulusError:
             raise
         except BaseException as interruption:
-            # The exception belongs to the program, so its class must stay. Python 3.11 and newer show notes.
-            if request.effect is not Effect.READ and not request.waiting and hasattr(interruption, "add_note"):
-                interruption.add_note("annulus: the outcome of the interrupted write is unknown")
+            if request.effect is not Effect.READ and not request.waiting:
+                note_unknown_outcome(interruption)
             raise
 
     async def _repeat(self, request: Request, retry: Retry, read: Reader[T], send: Send) -> T:

@@ -111,6 +111,11 @@ class Directory:
         ring = self._ring
         return ring is not None and bool(ring.members)
 
+    def may_have_batches(self) -> bool:
+        """Returns false if the ring shows that a member does not serve batches."""
+        ring = self._ring
+        return ring is None or ring.has_batches
+
     def is_unready(self, endpoint: Endpoint) -> bool:
         """Returns whether a member can't serve, while another one can."""
         return self._health[endpoint].is_unready

@@ -25,13 +25,12 @@ from ._calls import Calls
 from ._errors import AnnulusError, Cancelled, LockHeld, LockLost, OutcomeUnknown, Unavailable
 from ._http import Response
 from ._lease import Keeper, Lease, LossEvent, OnLost, end_of_lease, lock_path
-from ._responses import FailedAttempt, Reader
+from ._responses import FailedAttempt
 from ._retry import Effect, Request, random_name
 from ._runtime import Flag
 from ._wire import Data, segment, to_text
 from ._writes import Writer
 
-T = TypeVar("T")
 E = TypeVar("E", bound=LossEvent)
 
 LONGEST_WAIT_MS = 86_400_000
@@ -75,16 +74,17 @@ class Grant(Writer, Generic[E]):
         self.lost = lost
         lease.report_to(lost)
 
-    async def call(self, request: Request, read: Reader[T], timeout: float | None) -> T:
-        """Sends a request if the lock is still held."""
+    def admit(self, request: Request) -> None:
+        """Raises `LockLost` unless the lock is still held."""
         loss = self.lease.loss() or ("it was released" if self.lease.ended.is_set else "")
         if loss:
             raise LockLost(f"the lock is lost: {loss}; nothing was changed")
-        try:
-            return await super().call(request, read, timeout)
-        except LockLost as error:
+        super().admit(request)
+
+    def note_error(self, error: AnnulusError) -> None:
+        """Ends the lease if the store has rejected its token."""
+        if isinstance(error, LockLost):
             self.lease.lose(str(error))
-            raise
 
 
 class LockState(Generic[E]):

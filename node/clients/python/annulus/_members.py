@@ -73,16 +73,20 @@ class Members:
         limit.supervise = _Supervisor(self, to, is_long_wait=limit.until > limit.connect_by)
         try:
             route, response = await self._exchange(to, message, limit, send)
-            self.directory.note_response(route, key, response)
-            if response.status >= 500 or response.status == 429:
-                self.directory.note_busy(to, time.monotonic())
-            if response.status in (503, 504) and self.directory.has_members():
-                self.probe(to)
+            self.note_response(route, key, response)
             return response
         finally:
             for endpoint in self.directory.unready():
                 self.probe(endpoint)
             self.maintain()
+
+    def note_response(self, route: Route, key: bytes | None, response: Response) -> None:
+        """Learns from the response to a request, or to an item of a batch."""
+        self.directory.note_response(route, key, response)
+        if response.status >= 500 or response.status == 429:
+            self.directory.note_busy(route.endpoint, time.monotonic())
+        if response.status in (503, 504) and self.directory.has_members():
+            self.probe(route.endpoint)
 
     def note_down(self, endpoint: Endpoint) -> None:
         """Stops using an address until it has proved itself again."""

@@ -62,7 +62,7 @@ class Reads:
         """Returns a key, or `None` if it does not exist."""
         raw = _arguments.filled("key", key)
         request = Request("GET", key_path(raw), query="&".join(self._scope), key=raw)
-        return await self._calls.call(request, lambda response: _read_key(raw, response), timeout)
+        return await self._calls.call(request, lambda response: read_key(raw, response), timeout)
 
     def pages(self, prefix: Data, start: Data | None, values: bool, timeout: float | None) -> Pages:
         """Checks the arguments of a listing, without a request."""
@@ -83,7 +83,8 @@ class Reads:
         return Listing(items, first.id)
 
 
-def _read_key(key: bytes, response: Response) -> Item | None:
+def read_key(key: bytes, response: Response) -> Item | None:
+    """Returns the result of a get."""
     if response.status == 404:
         return None
     ttl = response.headers.get("annulus-ttl")

@@ -83,21 +83,21 @@ def tls_rejection(failures: Mapping[Endpoint, FailedAttempt]) -> AccessDenied | 
 
 
 class Retry:
-    """The retry state of a call. `now` is always a time of `time.monotonic`."""
+    """The retry state of a call. `now` is always a time of `time.monotonic`. `spent` is the part of the timeout that is over."""
 
-    def __init__(self, request: Request, directory: Directory, timeout: float, now: float) -> None:
+    def __init__(self, request: Request, directory: Directory, timeout: float, now: float, spent: float = 0) -> None:
         self._request = request
         self._directory = directory
         self._timeout = timeout
         self._began = now
-        self._deadline = now + timeout + (request.waiting()[1] if request.waiting else 0)
+        self._deadline = now + timeout - spent + (request.waiting()[1] if request.waiting else 0)
         self._round: dict[Endpoint, FailedAttempt] = {}
         """The addresses that were tried since the last pause, with the results."""
         self._failures: Counter[Endpoint] = Counter()
         self._late: Counter[Endpoint] = Counter()
         self._doubt = ""
         """Reason why an earlier attempt may have been applied. Empty if none can have been."""
-        self._last = ""
+        self._last = "none"
         self._was_sent = False
         self._pauses = 0
 
@@ -136,12 +136,12 @@ class Retry:
             self._doubt = self._doubt or self._last
         has_untried = any(each not in self._round for each in self._directory.candidates(self._request.key, now))
         pause = 0.0 if failure.pause is None and has_untried else self._end_round(failure.pause or 0)
-        self._check_time(now + pause)
+        self.check_time(now + pause)
         return pause
 
-    def rejected(self, error: AnnulusError) -> AnnulusError:
+    def rejected(self, error: AnnulusError, *, is_unrelated: bool = False) -> AnnulusError:
         """Returns the error for a rejection: `OutcomeUnknown` if an earlier attempt may have succeeded despite it."""
-        is_unrelated = isinstance(error, AccessDenied) or error.problem == "idempotency-forgotten"
+        is_unrelated = is_unrelated or isinstance(error, AccessDenied) or error.problem == "idempotency-forgotten"
         if not self._doubt or not (is_unrelated or self._request.effect is Effect.TRANSACTION):
             return error
         unknown = OutcomeUnknown(f"the outcome is unknown: {self._doubt}; a retry was rejected: {error}", error.problem, error.details)
@@ -165,9 +165,10 @@ class Retry:
         self._round.clear()
         return min(requested + longest * random.uniform(0.5, 1), self._request.longest_pause)
 
-    def _check_time(self, next_attempt: float) -> None:
+    def check_time(self, next_attempt: float) -> None:
+        """Raises the final error if it is too late for an attempt at this time."""
         # Do not use the whole wait time on a store that has never responded.
-        deadline = self._deadline if self._was_sent else self._began + self._timeout
+        deadline = self._deadline if self._was_sent else min(self._deadline, self._began + self._timeout)
         if next_attempt < deadline - self._timeout / LAST_SHARE:
             return
         if self._doubt:

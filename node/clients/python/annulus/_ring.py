@@ -21,6 +21,7 @@ class Ring:
     members: dict[str, Endpoint]
     replicas: list[list[str]]
     leaders: list[str]
+    has_batches: bool
 
     @classmethod
     def read(cls, response: Response) -> Ring:
@@ -34,7 +35,8 @@ class Ring:
             with contextlib.suppress(InvalidRequest):
                 members[str(member["id"])] = Endpoint.parse(str(member["client_address"]))
         replicas = [[str(member) for member in assignment["replicas"]] for assignment in assignments]
-        return cls(cluster, int(fields["epoch"]), members, replicas, [str(assignment["leader"] or "") for assignment in assignments])
+        leaders = [str(assignment["leader"] or "") for assignment in assignments]
+        return cls(cluster, int(fields["epoch"]), members, replicas, leaders, fields.get("batches") is True)
 
     def partition_of(self, key: bytes) -> int:
         """Returns the partition of a key or a lock: the top bits of its SHA-256."""

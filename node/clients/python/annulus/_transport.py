@@ -7,7 +7,7 @@ import re
 import socket
 import ssl
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from . import _clock, _fork
 from ._credentials import Credentials
@@ -58,11 +58,14 @@ class Exchange:
         """Returns the response without its body."""
         return Response(self.parser.status, self.parser.headers, b"", self._sent)
 
-    async def complete(self, limit: Limit) -> Response:
-        """Returns the response with its body."""
-        while not self.parser.is_complete:
+    async def complete(self, limit: Limit, on_part: Callable[[bytes], None] | None = None) -> Response:
+        """Returns the response with its body. With the status 200, `on_part` gets the body instead, as it arrives."""
+        while True:
+            if on_part and self.parser.status == 200:
+                on_part(self.parser.take_body())
+            if self.parser.is_complete:
+                return Response(self.parser.status, self.parser.headers, self.parser.take_body(), self._sent)
             await self._receive(limit)
-        return Response(self.parser.status, self.parser.headers, self.parser.take_body(), self._sent)
 
     async def read(self, limit: Limit) -> bytes:
         """Returns the next bytes of a body that is not expected to end."""
@@ -105,11 +108,11 @@ class Transport:
         for connection in self._take_idle(endpoint):
             connection.close()
 
-    async def send(self, to: Endpoint, message: Message, limit: Limit) -> Response:
+    async def send(self, to: Endpoint, message: Message, limit: Limit, on_part: Callable[[bytes], None] | None = None) -> Response:
         """Returns the complete response to a request. Raises `NotSent` or `ResponseLost`."""
         exchange = await self.open(to, message, limit)
         try:
-            response = await exchange.complete(limit)
+            response = await exchange.complete(limit, on_part)
         except BaseException:
             exchange.connection.close()
             raise

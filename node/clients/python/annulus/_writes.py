@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from . import _arguments
 from ._arguments import Ttl
 from ._calls import Calls
-from ._errors import AccessDenied, Cancelled, OutcomeUnknown, Unavailable
+from ._errors import AccessDenied, AnnulusError, Cancelled, OutcomeUnknown, Unavailable
 from ._http import Response
 from ._responses import FailedAttempt, Reader, problem_error, version_of
 from ._retry import Effect, Request, random_name
@@ -22,27 +22,33 @@ class Writer:
     """Sends writes, with a fence if it has one. The public classes document the operations."""
 
     def __init__(self, calls: Calls, fence: str | None) -> None:
-        self._calls = calls
+        self.calls = calls
         self.fence = fence if fence is None else _arguments.matching("fence", fence, r"[ -~]+", "`NAME=TOKEN`, as `Lock.fence` returns it")
+
+    def admit(self, request: Request) -> None:
+        """Adds the fence before the first attempt. Raises the final error if the request must not be sent."""
+        if self.fence is not None and request.effect is not Effect.READ:
+            request.headers["Annulus-Fence"] = self.fence
+
+    def note_error(self, error: AnnulusError) -> None:
+        """Learns from the final error of a request."""
 
     async def call(self, request: Request, read: Reader[T], timeout: float | None) -> T:
         """Sends a request."""
-        if self.fence is not None and request.effect is not Effect.READ:
-            request.headers["Annulus-Fence"] = self.fence
-        return await self._calls.call(request, read, timeout)
+        self.admit(request)
+        try:
+            return await self.calls.call(request, read, timeout)
+        except AnnulusError as error:
+            self.note_error(error)
+            raise
 
     async def put(self, key: Data, value: Data, ttl: Ttl, if_version: int | None, if_absent: bool, timeout: float | None) -> int:
         """Writes a key."""
-        raw, headers = _arguments.filled("key", key), _headers(if_version, if_absent)
-        query = "" if ttl is None else "ttl=keep" if ttl == "keep" else f"ttl={_arguments.milliseconds('ttl', ttl)}ms"
-        request = Request("PUT", key_path(raw), Effect.WRITE, query, headers, _arguments.data("value", value), raw)
-        return await self.call(request, version_of, timeout)
+        return await self.call(put_request(key, value, ttl, if_version, if_absent), version_of, timeout)
 
     async def delete(self, key: Data, if_version: int | None, timeout: float | None) -> bool:
         """Deletes a key."""
-        raw = _arguments.filled("key", key)
-        request = Request("DELETE", key_path(raw), Effect.WRITE, headers=_headers(if_version, False), key=raw)
-        return await self.call(request, lambda response: response.status != 404, timeout)
+        return await self.call(delete_request(key, if_version), has_existed, timeout)
 
     async def delete_prefix(self, prefix: Data, timeout: float | None) -> int:
         """Deletes keys until none with the prefix is left."""
@@ -72,6 +78,24 @@ class Writer:
     async def run(self, transaction: TransactionBuilder, timeout: float | None) -> Outcome:
         """Sends a transaction."""
         return await self.call(transaction._request(), transaction._read, timeout)
+
+
+def put_request(key: Data, value: Data, ttl: Ttl, if_version: int | None, if_absent: bool) -> Request:
+    """Checks the arguments of a put, and returns its request."""
+    raw, headers = _arguments.filled("key", key), _headers(if_version, if_absent)
+    query = "" if ttl is None else "ttl=keep" if ttl == "keep" else f"ttl={_arguments.milliseconds('ttl', ttl)}ms"
+    return Request("PUT", key_path(raw), Effect.WRITE, query, headers, _arguments.data("value", value), raw)
+
+
+def delete_request(key: Data, if_version: int | None) -> Request:
+    """Checks the arguments of a delete, and returns its request."""
+    raw = _arguments.filled("key", key)
+    return Request("DELETE", key_path(raw), Effect.WRITE, headers=_headers(if_version, False), key=raw)
+
+
+def has_existed(response: Response) -> bool:
+    """Returns the result of a delete."""
+    return response.status != 404
 
 
 def _headers(if_version: int | None, if_absent: bool) -> dict[str, str]:

@@ -51,6 +51,12 @@ def describe(event: Any) -> dict[str, Any]:
     return {"kind": type(event).__name__.removesuffix("Event").lower(), **fields, **value}
 
 
+def describe_result(result: Any) -> dict[str, Any]:
+    if isinstance(result, Exception):
+        return {"error": ERRORS.get(type(result).__name__, "other")}
+    return {"ok": {"value": result.text, "version": result.version} if isinstance(result, annulus.Item) else result}
+
+
 class Driver:
     """Has a method `do_OP` for each operation."""
 
@@ -113,6 +119,12 @@ class Driver:
 
     async def do_delete(self, request: Request) -> Any:
         return await self.call(self.find(request, "client").delete, request["key"])
+
+    async def do_batch(self, request: Request) -> Any:
+        batch = self.find(request, "client").batch()
+        for item in request["items"]:
+            getattr(batch, item["op"])(**options(item, "key", "value", "ttl_ms", "if_version", "if_absent"))
+        return [describe_result(result) for result in await self.call(batch.run)]
 
     async def do_increment(self, request: Request) -> Any:
         return await self.call(self.find(request, "client").increment, request["key"], request["by"])

@@ -63,6 +63,10 @@ def event(kind: str, id: str, **fields: Any) -> bytes:
     return f"event: {kind}\ndata: {json.dumps(fields)}\nid: {id}\n\n".encode()
 
 
+def lines(*results: dict[str, Any]) -> bytes:
+    return "".join(json.dumps(result) + "\n" for result in results).encode()
+
+
 def problem(status: int, name: str, headers: dict[str, str] | None = None, **fields: Any) -> Reply:
     body = {"type": f"https://annulus.dev/problems/{name}", "title": "", "status": status, "detail": f"it is {name}", **fields}
     return Reply(status, body, headers)

@@ -7,7 +7,7 @@ import hashlib
 import threading
 from typing import Any
 
-from .fake import HANG, TEST_TIMEOUT, Fake, Received, Reply, event, events, granted, ok, problem
+from .fake import HANG, TEST_TIMEOUT, Fake, Received, Reply, event, events, granted, lines, ok, problem
 
 PARTITIONS = 4
 BACKGROUND = ("/v1/ring", "/healthz")
@@ -23,6 +23,7 @@ class FakeStore:
     def __init__(self, cleanup: contextlib.AsyncExitStack, size: int = 3, cluster: str = "c-1") -> None:
         self.cluster = cluster
         self.epoch = 1
+        self.has_batches = False
         self.members = [cleanup.enter_context(Member(self)) for _ in range(size)]
         self.endpoints = [member.endpoint for member in self.members]
         self.advertised = list(self.endpoints)
@@ -35,6 +36,7 @@ class FakeStore:
             "partitions": PARTITIONS,
             "members": [{"id": id, "client_address": address} for id, address in zip(ids, self.advertised)],
             "assignments": [{"replicas": ids, "leader": ids[partition % len(ids)]} for partition in range(PARTITIONS)],
+            **({"batches": True} if self.has_batches else {}),
         }
 
 
@@ -74,4 +76,6 @@ class Member(Fake):
             return Reply(200, self.store.ring())
         if received.path == "/v1/watch":
             return events(event("progress", "p"), hang=True)
+        if received.path == "/v1/batch":
+            return Reply(200, lines(*({"index": index, "status": 204, "version": 1} for index in range(len(received.json["items"])))))
         return granted() if received.path.startswith("/v1/locks/") else ok()

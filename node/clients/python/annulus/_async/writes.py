@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from typing import Any
 
 from .._arguments import Ttl
+from .._batch import BatchBuilder
 from .._transaction import Outcome, TransactionBuilder
 from .._wire import Data
 from .._writes import Writer
@@ -21,6 +23,14 @@ class AsyncTransaction(TransactionBuilder):
     async def run(self, *, timeout: float | None = None) -> Outcome:
         """Sends the transaction. It is applied once, so it can be run again after `OutcomeUnknown` or a cancellation."""
         return await self._writer().run(self, timeout)
+
+
+class AsyncBatch(BatchBuilder):
+    """Builds a batch. Each method returns the batch itself, and `run` sends it."""
+
+    async def run(self, *, timeout: float | None = None) -> list[Any]:
+        """Sends the items, and returns a result or an `AnnulusError` for each, in their order. See `Batch.run`."""
+        return await self._run(timeout)
 
 
 class AsyncWrites(ABC):
@@ -61,3 +71,7 @@ class AsyncWrites(ABC):
     def transaction(self, id: str | None = None) -> AsyncTransaction:
         """Starts a transaction: operations that are applied atomically. See `Client.transaction`."""
         return AsyncTransaction(self._later_writer(), id)
+
+    def batch(self) -> AsyncBatch:
+        """Starts a batch: any number of independent gets, puts and deletes, which share requests. See `Client.batch`."""
+        return AsyncBatch(self._later_writer())

@@ -28,7 +28,7 @@ class Lock(LockView[threading.Event], Writes):
     """A lock that one client holds at a time. `Client.lock` creates one.
 
     Use it with `with`, or call `acquire` and `release`. While it is held, a thread renews it, and its methods `put`, `delete`,
-    `delete_prefix`, `increment` and `transaction` write only if the lock is still held.
+    `delete_prefix`, `increment`, `transaction` and `batch` write only if the lock is still held.
 
     The object serves one holder at a time, which can use and release it in any thread. It is no longer renewed once the program has no
     reference to it or to `lost`, unless it has `on_lost`.

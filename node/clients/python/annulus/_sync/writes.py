@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from typing import Any
 
 from .._arguments import Ttl
+from .._batch import BatchBuilder
 from .._transaction import Outcome, TransactionBuilder
 from .._wire import Data
 from .._writes import Writer
@@ -25,6 +27,20 @@ class Transaction(TransactionBuilder):
         A transaction that writes is applied once, however often it is run. So it can be run again after `OutcomeUnknown`.
         """
         return run(self._writer().run(self, timeout))
+
+
+class Batch(BatchBuilder):
+    """Builds a batch. Each method returns the batch itself, and `run` sends it."""
+
+    def run(self, *, timeout: float | None = None) -> list[Any]:
+        """Sends the items, and returns a result for each, in their order.
+
+        A result is what the method of the same name of `Client` returns, or the `AnnulusError` that it raises. `timeout` applies to each
+        item. If no item gets a result from the store for that time, the remaining ones are not sent, and get `Unavailable`.
+
+        Each write is applied once. Another `run` makes new writes.
+        """
+        return run(self._run(timeout))
 
 
 class Writes(ABC):
@@ -89,3 +105,10 @@ class Writes(ABC):
         repeat the transaction. It has 1 to 64 letters, digits and `._-`.
         """
         return Transaction(self._later_writer(), id)
+
+    def batch(self) -> Batch:
+        """Starts a batch: any number of independent gets, puts and deletes, which share requests.
+
+        It is not atomic, and its items run in any order.
+        """
+        return Batch(self._later_writer())
