@@ -53,6 +53,10 @@ export class Calls {
     this.timeoutMs = timeoutMs;
   }
 
+  get router() {
+    return this.#router;
+  }
+
   /**
    * A signal that the next `close` aborts.
    * @returns {AbortSignal}
@@ -120,12 +124,24 @@ export class Calls {
    * @param {AbortSignal} [signal]
    */
   async prepareRetry(retry, address, failure, signal) {
+    const pauseMs = this.noteFailure(retry, address, failure, signal);
+    if (pauseMs > 0) await retry.pause(pauseMs, signal);
+  }
+
+  /**
+   * Records a failure, and returns the time until the next attempt. Throws the final error if there is no next attempt.
+   * @param {RetryState} retry
+   * @param {Address} address
+   * @param {FailedAttempt} failure
+   * @param {AbortSignal} [signal]
+   */
+  noteFailure(retry, address, failure, signal) {
     retry.note(address, failure);
     signal?.throwIfAborted();
     this.#router.avoid(address);
     const isRoundOver = failure.pauseMs !== undefined || retry.tried.has(this.#router.choose(retry));
     if (isRoundOver) retry.checkTls();
-    await retry.pause(isRoundOver, failure.pauseMs, signal);
+    return retry.nextPauseMs(isRoundOver, failure.pauseMs);
   }
 
   /**
@@ -135,17 +151,27 @@ export class Calls {
    * @param {number} share The time for this attempt, in milliseconds.
    * @param {AbortSignal} [signal]
    */
-  async send(address, { request, began, doubt }, share, signal) {
-    const { method, key, isBackground } = request;
-    const { body, waitMs } = request.waiting?.() ?? { body: request.body ?? '', waitMs: 0 };
-    const headers = { ...request.headers };
-    if (doubt && 'Idempotency-Key' in headers && !request.waiting) headers['Idempotency-Age'] = `${Math.ceil(performance.now() - began)}ms`;
-    // The store times out first, so that its response can report the cause.
-    const limit = Math.min(Math.max(Math.floor(share - Math.min(share / 5, 500)), 1), 60_000);
-    const path = `${request.path}?${request.query ? `${request.query}&` : ''}timeout=${limit}ms`;
-    const limitMs = Math.min(waitMs, LONGEST_WAIT_MS) + share;
-    return this.#router.send(address, { method, path, key, headers, body: Buffer.from(body) }, { limitMs, isBackground, signal });
+  async send(address, retry, share, signal) {
+    const { message, limitMs } = prepareAttempt(retry, share);
+    return this.#router.send(address, message, { limitMs, isBackground: retry.request.isBackground, signal });
   }
+}
+
+/**
+ * Returns the message of an attempt that begins now, and the time until its response must begin.
+ * @param {RetryState} retry
+ * @param {number} share The time for this attempt, in milliseconds.
+ * @returns {{ message: import('./transport.js').Message & { key?: Uint8Array }, limitMs: number }}
+ */
+export function prepareAttempt({ request, began, doubt }, share) {
+  const { method, key } = request;
+  const { body, waitMs } = request.waiting?.() ?? { body: request.body ?? '', waitMs: 0 };
+  const headers = { ...request.headers };
+  if (doubt && 'Idempotency-Key' in headers && !request.waiting) headers['Idempotency-Age'] = `${Math.ceil(performance.now() - began)}ms`;
+  // The store times out first, so that its response can report the cause.
+  const limit = Math.min(Math.max(Math.floor(share - Math.min(share / 5, 500)), 1), 60_000);
+  const path = `${request.path}?${request.query ? `${request.query}&` : ''}timeout=${limit}ms`;
+  return { message: { method, path, key, headers, body: Buffer.from(body) }, limitMs: Math.min(waitMs, LONGEST_WAIT_MS) + share };
 }
 
 /** Returns a controller whose signal can have any number of listeners. */

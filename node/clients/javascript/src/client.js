@@ -41,9 +41,10 @@ export class Client extends Writes {
    * @param {...(string | (ClientOptions & CredentialOptions))} endpoints
    */
   constructor(...endpoints) {
-    super();
     const { endpoints: texts, timeoutMs = 10_000, discover, fence, ...files } = readSettings(endpoints);
-    this.#calls = new Calls(new Router(texts.map(parseEndpoint), readCredentials(texts, files), discover ?? true), timeoutMs);
+    const calls = new Calls(new Router(texts.map(parseEndpoint), readCredentials(texts, files), discover ?? true), timeoutMs);
+    super(calls);
+    this.#calls = calls;
     this.#reads = new Reads(this.#calls);
     this.#fence = fence;
   }
@@ -215,15 +216,11 @@ export class Client extends Writes {
 
   /**
    * @internal
-   * @template T
    * @param {Request} request
-   * @param {(response: Response) => T} read
-   * @param {CallOptions} [options]
-   * @returns {Promise<T>}
+   * @returns {Request}
    */
-  async _call(request, read, options) {
-    const headers = this.#fence && request.effect !== 'read' ? { ...request.headers, 'Annulus-Fence': this.#fence } : request.headers;
-    return this.#calls.call({ ...request, headers }, read, options);
+  _admit(request) {
+    return this.#fence && request.effect !== 'read' ? { ...request, headers: { ...request.headers, 'Annulus-Fence': this.#fence } } : request;
   }
 }
 

@@ -11,6 +11,7 @@
  * @module
  */
 
+export { Batch } from './batch.js';
 export { Client } from './client.js';
 export { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
 export { isOutcomeUnknown } from './errors.js';
@@ -20,6 +21,7 @@ export { Outcome, Transaction } from './transaction.js';
 export { Watch } from './watch.js';
 export { Item } from './wire.js';
 
+/** @typedef {import('./batch.js').BatchResult} BatchResult */
 /** @typedef {import('./settings.js').ClientOptions} ClientOptions */
 /** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */

@@ -8,9 +8,7 @@ import { segment, toKey, toText } from './wire.js';
 import { Writes } from './writes.js';
 
 /** @typedef {import('./calls.js').Calls} Calls */
-/** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./retry.js').Request} Request */
-/** @typedef {import('./transport.js').Response} Response */
 
 /**
  * @typedef {object} LockOptions
@@ -50,10 +48,9 @@ const unreachable = new FinalizationRegistry(({ name, lease }) => {
  * A lock that this process holds. `Client.lock` acquires one.
  *
  * It is renewed in the background until `release`, and keeps the process running. If it is garbage collected, it expires. Its methods `put`,
- * `delete`, `deletePrefix`, `increment` and `transaction` write only if the lock is still held.
+ * `delete`, `deletePrefix`, `increment`, `transaction` and `batch` write only if the lock is still held.
  */
 export class Lock extends Writes {
-  #calls;
   #lease;
 
   /**
@@ -63,8 +60,7 @@ export class Lock extends Writes {
    * @param {Lease} lease
    */
   constructor(calls, name, lease) {
-    super();
-    this.#calls = calls;
+    super(calls);
     this.#lease = lease;
     /** The name of the lock. */
     this.name = name;
@@ -137,23 +133,21 @@ export class Lock extends Writes {
 
   /**
    * @internal
-   * @template T
    * @param {Request} request
-   * @param {(response: Response) => T} read
-   * @param {CallOptions} [options]
-   * @returns {Promise<T>}
+   * @returns {Request}
    */
-  async _call(request, read, options) {
+  _admit(request) {
     const { isReleased, lost } = this.#lease;
     if (isReleased) throw new LockLost('the lock is released; nothing was changed');
     if (lost.aborted) throw new LockLost(`${lost.reason.message}; nothing was changed`, { cause: lost.reason });
-    try {
-      const headers = request.effect === 'read' ? request.headers : { ...request.headers, 'Annulus-Fence': this.fence };
-      return await this.#calls.call({ ...request, headers }, read, options);
-    } catch (error) {
-      // The reason of the caller's signal can be the loss of another lock.
-      if (error instanceof LockLost && error !== options?.signal?.reason) this.#lease.lose(error.message);
-      throw error;
-    }
+    return request.effect === 'read' ? request : { ...request, headers: { ...request.headers, 'Annulus-Fence': this.fence } };
+  }
+
+  /**
+   * @internal
+   * @param {unknown} error
+   */
+  _noteError(error) {
+    if (error instanceof LockLost) this.#lease.lose(error.message);
   }
 }

@@ -38,13 +38,8 @@ export class Reads {
    */
   async get(data, options) {
     const key = toKey(data);
-    const name = toText(key);
     /** @param {Response} response */
-    const read = (response) => {
-      if (response.status === 404) return null;
-      const ttl = response.headers['annulus-ttl'];
-      return new Item(name, new Uint8Array(response.body), versionOf(response), ttl === undefined ? null : parseInt(String(ttl), 10));
-    };
+    const read = (response) => readKey(key, response);
     return this.#calls.call({ method: 'GET', path: keyPath(key), key, effect: 'read', query: this.#parameters.join('&') }, read, options);
   }
 
@@ -102,6 +97,17 @@ export class Reads {
     const read = (response) => (response.status === 304 && known ? known : readPage(response));
     return this.#calls.call({ method: 'GET', path: '/v1/kv', effect: 'read', query, headers }, read, options);
   }
+}
+
+/**
+ * Returns the result of a get.
+ * @param {Uint8Array} key
+ * @param {Response} response
+ */
+export function readKey(key, response) {
+  if (response.status === 404) return null;
+  const ttl = response.headers['annulus-ttl'];
+  return new Item(toText(key), new Uint8Array(response.body), versionOf(response), ttl === undefined ? null : parseInt(String(ttl), 10));
 }
 
 /** @param {Page} page */

@@ -55,7 +55,7 @@ export class FailedAttempt extends Error {
 /** The retry state of a call. With an infinite timeout, it has no deadline. */
 export class RetryState {
   #closing;
-  #last = '';
+  #last = 'none';
   #isSent = false;
   #share = ATTEMPT_SHARE;
   #pauses = 0;
@@ -64,13 +64,14 @@ export class RetryState {
    * @param {Request} request
    * @param {number} timeoutMs
    * @param {AbortSignal} [closing] Ends the call at its next pause.
+   * @param {number} [spentMs] The part of the timeout that is over.
    */
-  constructor(request, timeoutMs, closing) {
+  constructor(request, timeoutMs, closing, spentMs = 0) {
     this.#closing = closing;
     this.request = request;
     this.timeoutMs = timeoutMs;
     this.began = performance.now();
-    this.deadline = this.began + timeoutMs + (request.waiting?.().waitMs ?? 0);
+    this.deadline = this.began + timeoutMs - spentMs + (request.waiting?.().waitMs ?? 0);
     /**
      * The addresses that were tried since the last pause, with the results.
      * @type {Map<Address, FailedAttempt>}
@@ -104,25 +105,45 @@ export class RetryState {
   }
 
   /**
-   * Waits before the next round of attempts, at least for the time that the store requested. Throws the final error if there is no time for
-   * another attempt.
+   * Returns the time to wait before the next attempt. After a round, it is at least the time that the store requested. Throws the final error if
+   * there is no time for another attempt.
    * @param {boolean} isRoundOver
    * @param {number} [leastMs]
-   * @param {AbortSignal} [signal]
    */
-  async pause(isRoundOver, leastMs = 0, signal) {
+  nextPauseMs(isRoundOver, leastMs = 0) {
     const longest = Math.min(FIRST_PAUSE_MS * 2 ** this.#pauses, LONGEST_PAUSE_MS);
     const hasDeadline = Number.isFinite(this.timeoutMs);
     const requested = hasDeadline ? leastMs : Math.min(leastMs, LONGEST_REQUESTED_PAUSE_MS);
     const wait = isRoundOver ? requested + longest * (0.5 + Math.random() / 2) : 0;
+    this.checkTime(wait);
+    if (isRoundOver) {
+      this.#pauses += 1;
+      this.tried.clear();
+    }
+    return wait;
+  }
+
+  /**
+   * Waits between two rounds of attempts. Throws the final error if the client is closed.
+   * @param {number} ms
+   * @param {AbortSignal} [signal]
+   */
+  async pause(ms, signal) {
+    await sleep(ms, [signal, this.#closing], this.request.isBackground);
+    if (!signal?.aborted) this.checkOpen();
+  }
+
+  /** Throws the final error if it is too late for an attempt after `waitMs`. */
+  checkTime(waitMs = 0) {
     // Do not use the whole wait time on a store that has never responded.
-    const deadline = this.#isSent ? this.deadline : this.began + this.timeoutMs;
-    if (hasDeadline && performance.now() + wait >= deadline - this.timeoutMs / LAST_SHARE) throw this.#end(`within ${this.timeoutMs} ms`);
-    if (!isRoundOver) return;
-    await sleep(wait, [signal, this.#closing], this.request.isBackground);
-    if (this.#closing?.aborted && !signal?.aborted) throw this.#end('before the client was closed');
-    this.#pauses += 1;
-    this.tried.clear();
+    const deadline = this.#isSent ? this.deadline : Math.min(this.deadline, this.began + this.timeoutMs);
+    const isLate = Number.isFinite(this.timeoutMs) && performance.now() + waitMs >= deadline - this.timeoutMs / LAST_SHARE;
+    if (isLate) throw this.#end(`within ${this.timeoutMs} ms`);
+  }
+
+  /** Throws the final error if the client was closed. */
+  checkOpen() {
+    if (this.#closing?.aborted) throw this.#end('before the client was closed');
   }
 
   /** Throws the final error if an endpoint's handshake of this round was rejected, and no other address was reached. */
@@ -138,10 +159,11 @@ export class RetryState {
   /**
    * Returns the error for a rejection that came after an attempt with an unknown outcome.
    * @param {import('./errors.js').AnnulusError} error
+   * @param {boolean} [isUnrelated] Whether the caller knows that the rejection shows nothing about the earlier attempt.
    */
-  settle(error) {
+  settle(error, isUnrelated = false) {
     // These rejections come from a proxy, or from a member that has not looked for the earlier attempt.
-    const isUnrelated = error instanceof AccessDenied || ['', 'idempotency-forgotten'].includes(error.problem);
+    isUnrelated ||= error instanceof AccessDenied || ['', 'idempotency-forgotten'].includes(error.problem);
     if (this.request.effect !== 'transaction' && !isUnrelated) return error;
     const { problem, details, message } = error;
     const text = `the outcome is unknown: ${this.doubt}; a retry was rejected: ${message}`;

@@ -14,12 +14,13 @@ export class Ring {
    * @param {Buffer} body
    */
   constructor(body) {
-    /** @type {{ cluster: string, epoch: number, partitions: number, members: any[], assignments: any[] }} */
-    const { cluster, epoch, partitions, members, assignments } = JSON.parse(body.toString());
+    /** @type {{ cluster: string, epoch: number, partitions: number, members: any[], assignments: any[], batches?: boolean }} */
+    const { cluster, epoch, partitions, members, assignments, batches } = JSON.parse(body.toString());
     if (!/^[0-9a-f-]+$/i.test(cluster)) throw new Error('the ring has no id of a store');
     if (!Number.isInteger(Math.log2(partitions)) || assignments.length !== partitions) throw new Error('the ring lacks partitions');
     this.cluster = cluster;
     this.epoch = whole(epoch);
+    this.hasBatches = batches === true;
     /**
      * The client address of each member, by its id.
      * @type {Map<string, string>}

@@ -38,6 +38,11 @@ export class Router {
     this.#health = new Health(this.#directory, this.#discovery, this.#transport, this.#readiness);
   }
 
+  /** The cached ring, if there is one. */
+  get ring() {
+    return this.#directory.ring;
+  }
+
   /**
    * Returns the address for the next attempt of a call.
    * @param {import('./retry.js').RetryState} retry
@@ -75,12 +80,22 @@ export class Router {
       response.stream?.destroy();
       throw new FailedAttempt(`the address now leads to another store or server (HTTP status ${response.status})`);
     }
+    this.noteResult(address, key, response);
+    return response;
+  }
+
+  /**
+   * Learns from the response to a request, or to an item of a batch. Throws `FailedAttempt` if an endpoint may have another result.
+   * @param {Address} address
+   * @param {Uint8Array | undefined} key
+   * @param {Response} response
+   */
+  noteResult(address, key, response) {
     if (!address.isEndpoint) this.#checkDenial(address, response);
     // Without a ring, calls leave an address after one failure anyway.
     if (this.#directory.ring && [503, 504].includes(response.status)) void this.#readiness.probe(address);
     const leader = response.headers['annulus-leader'];
     if (key && leader) this.#directory.ring?.setLeader(key, String(leader));
-    return response;
   }
 
   /**
@@ -93,7 +108,8 @@ export class Router {
     const { signal, abort, unlink } = link(options.signal);
     const endMonitoring = this.#health.monitor(address, abort);
     try {
-      return await this.#transport.send(address, message, { ...options, signal, onResponse: endMonitoring });
+      // A member can freeze between two lines of a batch.
+      return await this.#transport.send(address, message, { ...options, signal, onResponse: options.onPart ? undefined : endMonitoring });
     } catch (error) {
       if (!(error instanceof NoResponse)) throw error;
       const { isSent, isRejected } = error;

@@ -40,6 +40,7 @@ export class NoResponse extends Error {
  * @property {boolean} [isBackground] If true, the request does not keep the process running.
  * @property {AbortSignal} [signal]
  * @property {() => void} [onResponse] Called when the response begins.
+ * @property {(part: Buffer) => void} [onPart] Gets the body as it arrives, if the status is 200. That body can pause for `limitMs`.
  */
 
 /**
@@ -86,7 +87,7 @@ export class Transport {
     try {
       const response = await exchange(request, body, options);
       options.onResponse?.();
-      return { ...(await receive(response, headers.Accept === EVENT_STREAM)), sent };
+      return { ...(await receive(response, headers.Accept === EVENT_STREAM, options)), sent };
     } catch (error) {
       request.destroy();
       throw error;
@@ -145,8 +146,9 @@ function exchange(request, body, { limitMs, connectMs, isBackground }) {
  * Reads the body of a response, unless it is an expected event stream.
  * @param {http.IncomingMessage} response
  * @param {boolean} acceptsStream
+ * @param {SendOptions} options
  */
-async function receive(response, acceptsStream) {
+async function receive(response, acceptsStream, { onPart, limitMs }) {
   const { statusCode: status = 0, headers, socket } = response;
   if (acceptsStream && status === 200 && headers['content-type']?.startsWith(EVENT_STREAM)) {
     // The reader of the stream gets the error.
@@ -157,25 +159,28 @@ async function receive(response, acceptsStream) {
   }
   // The same applies after an error.
   if (status >= 400 && ![404, 409, 412, 423].includes(status)) response.on('end', () => socket.destroy());
-  return { status, headers, body: await readBody(response) };
+  return { status, headers, body: await (onPart && status === 200 ? readBody(response, limitMs, onPart) : readBody(response)) };
 }
 
 /**
  * @param {http.IncomingMessage} response
+ * @param {number} [stallMs]
+ * @param {(part: Buffer) => void} [onPart] Gets the parts, which are then not returned.
  * @returns {Promise<Buffer>}
  */
-function readBody(response) {
+function readBody(response, stallMs = LONGEST_STALL_MS, onPart) {
   let cancel = () => {};
   return new Promise((resolve, reject) => {
     /** @type {Buffer[]} */
     const parts = [];
     const restartTimer = () => {
       cancel();
-      cancel = onTimeout(LONGEST_STALL_MS, () => reject(lost('the response has stalled', true)));
+      cancel = onTimeout(stallMs, () => reject(lost('the response has stalled', true)));
     };
     restartTimer();
     response.on('data', (part) => {
-      parts.push(part);
+      if (onPart) onPart(part);
+      else parts.push(part);
       restartTimer();
     });
     response.on('error', (error) => reject(lost(`the connection was lost: ${error.message}`, true)));

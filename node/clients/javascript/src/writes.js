@@ -1,10 +1,11 @@
 /** Write operations, shared by clients and locks. A lock adds its fence. */
 
-import { CALL_OPTIONS, checkCall, either, is } from './arguments.js';
-import { randomName } from './calls.js';
-import { AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, markOutcomeUnknown } from './errors.js';
+import { CALL_OPTIONS, checkCall, is } from './arguments.js';
+import { Batch } from './batch.js';
+import { AccessDenied, OutcomeUnknown, Unavailable, markOutcomeUnknown } from './errors.js';
+import { DELETE_CHECKS, PUT_CHECKS, deleteRequest, hasExisted, putRequest } from './key_writes.js';
 import { Transaction } from './transaction.js';
-import { keyPath, segment, toBytes, toKey, versionOf, whole } from './wire.js';
+import { segment, toKey, versionOf, whole } from './wire.js';
 
 /** @typedef {import('./wire.js').Data} Data */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
@@ -18,8 +19,8 @@ import { keyPath, segment, toBytes, toKey, versionOf, whole } from './wire.js';
  * @property {boolean} [ifAbsent] Whether the key must not exist.
  */
 
-const DELETE_OPTIONS = { ifVersion: is.version, ...CALL_OPTIONS };
-const PUT_OPTIONS = { ttlMs: either('keep', is.duration), ifAbsent: is.flag, ...DELETE_OPTIONS };
+const DELETE_OPTIONS = { ...DELETE_CHECKS, ...CALL_OPTIONS };
+const PUT_OPTIONS = { ...PUT_CHECKS, ...CALL_OPTIONS };
 
 /**
  * Operations that write.
@@ -27,17 +28,50 @@ const PUT_OPTIONS = { ttlMs: either('keep', is.duration), ifAbsent: is.flag, ...
  * Each retries after member failures and lost responses, and writes only once.
  */
 export class Writes {
+  #calls;
+
+  /**
+   * @internal
+   * @param {import('./calls.js').Calls} calls
+   */
+  constructor(calls) {
+    this.#calls = calls;
+  }
+
+  /**
+   * Returns a request with its fence, before the first attempt. Throws the final error if it must not be sent.
+   * @internal
+   * @param {Request} request
+   */
+  _admit(request) {
+    return request;
+  }
+
+  /**
+   * Learns from the final error of a request.
+   * @internal
+   * @param {unknown} _error
+   */
+  _noteError(_error) {}
+
   /**
    * Sends a request.
    * @internal
    * @template T
-   * @param {Request} _request
-   * @param {(response: Response) => T} _read
-   * @param {CallOptions} [_options]
+   * @param {Request} request
+   * @param {(response: Response) => T} read
+   * @param {CallOptions} [options]
    * @returns {Promise<T>}
    */
-  async _call(_request, _read, _options) {
-    throw new Error('a subclass makes the request');
+  async _call(request, read, options) {
+    const admitted = this._admit(request);
+    try {
+      return await this.#calls.call(admitted, read, options);
+    } catch (error) {
+      // The reason of the caller's signal can be the loss of another lock.
+      if (error !== options?.signal?.reason) this._noteError(error);
+      throw error;
+    }
   }
 
   /**
@@ -51,9 +85,7 @@ export class Writes {
    */
   async put(key, value, options = {}) {
     checkCall('put', arguments, 3, PUT_OPTIONS);
-    const { ttlMs, ifVersion, ifAbsent } = options;
-    const query = ttlMs === undefined ? '' : ttlMs === 'keep' ? 'ttl=keep' : `ttl=${Math.ceil(ttlMs)}ms`;
-    return this._call({ ...keyWrite('PUT', key, ifVersion, ifAbsent), query, body: toBytes(value) }, versionOf, options);
+    return this._call(putRequest(key, value, options), versionOf, options);
   }
 
   /**
@@ -66,7 +98,7 @@ export class Writes {
    */
   async delete(key, options = {}) {
     checkCall('delete', arguments, 2, DELETE_OPTIONS);
-    return this._call(keyWrite('DELETE', key, options.ifVersion), ({ status }) => status !== 404, options);
+    return this._call(deleteRequest(key, options), hasExisted, options);
   }
 
   /**
@@ -128,24 +160,16 @@ export class Writes {
     is.text(id ?? '', 'the id of a transaction');
     return new Transaction(this, id);
   }
-}
 
-/**
- * Returns a write of one key, with its condition and a random idempotency key.
- * @param {'PUT' | 'DELETE'} method
- * @param {Data} data
- * @param {number} [ifVersion]
- * @param {boolean} [ifAbsent]
- * @returns {Request}
- */
-function keyWrite(method, data, ifVersion, ifAbsent) {
-  if (ifAbsent && ifVersion) throw new InvalidRequest('`ifAbsent` and `ifVersion` cannot both hold; use one of them; nothing was changed');
-  const key = toKey(data);
-  /** @type {Record<string, string>} */
-  const headers = { 'Idempotency-Key': randomName() };
-  if (ifAbsent || ifVersion === 0) headers['If-None-Match'] = '*';
-  else if (ifVersion !== undefined) headers['If-Match'] = `"${ifVersion}"`;
-  return { method, path: keyPath(key), key, effect: 'write', headers };
+  /**
+   * Starts a batch: any number of independent gets, puts and deletes, which share requests.
+   *
+   * It is not atomic, and its items run in any order.
+   */
+  batch() {
+    checkCall('batch', arguments, 0);
+    return new Batch(this, this.#calls);
+  }
 }
 
 /** @param {Response} response */

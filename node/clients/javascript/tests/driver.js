@@ -3,7 +3,7 @@
 import { createInterface } from 'node:readline';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { AccessDenied, Client, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from 'annulus-client';
+import { AccessDenied, Client, ConditionFailed, InvalidRequest, Item, LockHeld, LockLost, OutcomeUnknown, Unavailable } from 'annulus-client';
 
 /** @typedef {Record<string, any>} Request */
 
@@ -63,6 +63,17 @@ async function texts(items) {
   return Object.fromEntries(entries);
 }
 
+/** @param {Error} error */
+function errorName(error) {
+  return error.name === 'AbortError' ? 'cancelled' : (ERRORS.find(([type]) => error instanceof type)?.[1] ?? 'other');
+}
+
+/** @param {import('annulus-client').BatchResult} result */
+function describeResult(result) {
+  if (result instanceof Error) return { error: errorName(result) };
+  return { ok: result instanceof Item ? { value: result.text, version: result.version } : result };
+}
+
 /** @type {Record<string, (client: any, request: Request) => Promise<unknown>>} */
 const MISUSES = {
   'endpoints-as-list': (_, { endpoint, key }) => new Client(/** @type {any} */ ([endpoint])).put(key, 'x'),
@@ -97,6 +108,15 @@ const OPERATIONS = {
   },
 
   delete: (request) => find(request, 'client').delete(request.key),
+
+  async batch(request, { signal }) {
+    const batch = find(request, 'client').batch();
+    for (const { op, key, value, ttl_ms: ttlMs, if_version: ifVersion, if_absent: ifAbsent } of request.items) {
+      if (op === 'put') batch.put(key, value, { ttlMs, ifVersion, ifAbsent });
+      else batch[op](key);
+    }
+    return (await batch.run({ signal })).map(describeResult);
+  },
 
   increment: (request) => find(request, 'client').increment(request.key, request.by),
 
@@ -177,8 +197,8 @@ async function run(request) {
     if (!Object.hasOwn(OPERATIONS, request.op)) throw new Unsupported(`the operation ${request.op} is unknown`);
     return { ok: (await OPERATIONS[request.op](request, controller)) ?? null };
   } catch (error) {
-    const { name, message } = /** @type {Error} */ (error);
-    return { error: name === 'AbortError' ? 'cancelled' : (ERRORS.find(([type]) => error instanceof type)?.[1] ?? 'other'), text: message };
+    const failure = /** @type {Error} */ (error);
+    return { error: errorName(failure), text: failure.message };
   } finally {
     running.delete(request.n);
   }

@@ -59,6 +59,14 @@ export function granted({ validMs = 60_000, token = 7 } = {}) {
   return { status: 200, body: { token, owner: 'a', mode: 'exclusive', ttl_ms: 10_000, valid_ms: validMs } };
 }
 
+/**
+ * Returns the body of the response to a batch.
+ * @param {...object} results
+ */
+export function lines(...results) {
+  return Buffer.from(results.map((result) => `${JSON.stringify(result)}\n`).join(''));
+}
+
 /** Returns an endpoint that refuses connections. */
 export async function refusing() {
   const server = net.createServer().listen(0, '127.0.0.1');

@@ -1,6 +1,6 @@
 /** Fake members that have a ring, and accept every request. */
 
-import { Fake, HANG, event, granted, ok, problem, stream } from './fake.js';
+import { Fake, HANG, event, granted, lines, ok, problem, stream } from './fake.js';
 import { until } from './waiting.js';
 
 /** @typedef {import('./fake.js').Received} Received */
@@ -59,16 +59,21 @@ export class FakeMember {
    * @param {Received} request
    * @returns {Reply}
    */
-  #result({ method, path }) {
+  #result(request) {
+    const { method, path } = request;
+    const version = this.#store.members.indexOf(this);
     if (path === '/v1/ring') return { status: 200, body: this.#store.ring(this.cluster) };
     if (path === '/v1/watch') return stream(event('progress', 'start'));
-    return method === 'POST' ? granted() : ok(this.#store.members.indexOf(this));
+    if (path === '/v1/batch') return { status: 200, body: lines(...[...request.json.items].map((_, index) => ({ index, status: 204, version }))) };
+    return method === 'POST' ? granted() : ok(version);
   }
 }
 
 /** Three members with the ids `0` to `2`. */
 export class FakeStore {
   epoch = 1;
+  /** @type {true | undefined} */
+  batches;
   /** The leader of each partition. */
   leaders = [0, 1, 2, 1];
   /** @type {FakeMember[]} */
@@ -85,7 +90,7 @@ export class FakeStore {
   ring(cluster) {
     const members = this.members.map(({ advertised }, id) => ({ id: String(id), client_address: advertised }));
     const assignments = this.leaders.map((leader, partition) => ({ partition, leader: String(leader), replicas: members.map(({ id }) => id) }));
-    return { cluster, epoch: this.epoch, partitions: assignments.length, members, assignments };
+    return { cluster, epoch: this.epoch, partitions: assignments.length, members, assignments, batches: this.batches };
   }
 
   /**

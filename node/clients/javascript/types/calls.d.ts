@@ -42,6 +42,7 @@ export declare class Calls {
      * @param {number} timeoutMs
      */
     constructor(router: import('./router.js').Router, timeoutMs: number);
+    get router(): import("./router.js").Router;
     /**
      * A signal that the next `close` aborts.
      * @returns {AbortSignal}
@@ -79,11 +80,31 @@ export declare class Calls {
      */
     prepareRetry(retry: RetryState, address: Address, failure: FailedAttempt, signal?: AbortSignal): Promise<void>;
     /**
+     * Records a failure, and returns the time until the next attempt. Throws the final error if there is no next attempt.
+     * @param {RetryState} retry
+     * @param {Address} address
+     * @param {FailedAttempt} failure
+     * @param {AbortSignal} [signal]
+     */
+    noteFailure(retry: RetryState, address: Address, failure: FailedAttempt, signal?: AbortSignal): number;
+    /**
      * Sends a request once. Throws `FailedAttempt` if there is no response.
      * @param {Address} address
      * @param {RetryState} retry
      * @param {number} share The time for this attempt, in milliseconds.
      * @param {AbortSignal} [signal]
      */
-    send(address: Address, { request, began, doubt }: RetryState, share: number, signal?: AbortSignal): Promise<import("./transport.js").Response>;
+    send(address: Address, retry: RetryState, share: number, signal?: AbortSignal): Promise<import("./transport.js").Response>;
 }
+/**
+ * Returns the message of an attempt that begins now, and the time until its response must begin.
+ * @param {RetryState} retry
+ * @param {number} share The time for this attempt, in milliseconds.
+ * @returns {{ message: import('./transport.js').Message & { key?: Uint8Array }, limitMs: number }}
+ */
+export declare function prepareAttempt({ request, began, doubt }: RetryState, share: number): {
+    message: import('./transport.js').Message & {
+        key?: Uint8Array;
+    };
+    limitMs: number;
+};

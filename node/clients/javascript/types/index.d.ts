@@ -10,6 +10,7 @@
  * ```
  * @module
  */
+export { Batch } from './batch.js';
 export { Client } from './client.js';
 export { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
 export { isOutcomeUnknown } from './errors.js';
@@ -18,6 +19,7 @@ export { Moment } from './moment.js';
 export { Outcome, Transaction } from './transaction.js';
 export { Watch } from './watch.js';
 export { Item } from './wire.js';
+export type BatchResult = import('./batch.js').BatchResult;
 export type ClientOptions = import('./settings.js').ClientOptions;
 export type CredentialOptions = import('./credentials.js').CredentialOptions;
 export type CallOptions = import('./calls.js').CallOptions;
@@ -34,6 +36,7 @@ export type ProgressEvent = import('./events.js').ProgressEvent;
 export type ResetEvent = import('./events.js').ResetEvent;
 export type Holder = import('./events.js').Holder;
 export type Data = import('./wire.js').Data;
+/** @typedef {import('./batch.js').BatchResult} BatchResult */
 /** @typedef {import('./settings.js').ClientOptions} ClientOptions */
 /** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */

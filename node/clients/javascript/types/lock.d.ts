@@ -2,9 +2,7 @@
 import { LockLost } from './errors.js';
 import { Writes } from './writes.js';
 export type Calls = import('./calls.js').Calls;
-export type CallOptions = import('./calls.js').CallOptions;
 export type Request = import('./retry.js').Request;
-export type Response = import('./transport.js').Response;
 export type LockOptions = {
     /**
      * The lease, 10 seconds by default. If this process ends without a release, other clients get the lock after that time.
@@ -40,9 +38,7 @@ export type LockOptions = {
     signal?: AbortSignal;
 };
 /** @typedef {import('./calls.js').Calls} Calls */
-/** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./retry.js').Request} Request */
-/** @typedef {import('./transport.js').Response} Response */
 /**
  * @typedef {object} LockOptions
  * @property {number} [ttlMs] The lease, 10 seconds by default. If this process ends without a release, other clients get the lock after that time.
@@ -69,7 +65,7 @@ export declare const LOCK_OPTIONS: {
  * A lock that this process holds. `Client.lock` acquires one.
  *
  * It is renewed in the background until `release`, and keeps the process running. If it is garbage collected, it expires. Its methods `put`,
- * `delete`, `deletePrefix`, `increment` and `transaction` write only if the lock is still held.
+ * `delete`, `deletePrefix`, `increment`, `transaction` and `batch` write only if the lock is still held.
  */
 export declare class Lock extends Writes {
     #private;

@@ -52,3 +52,9 @@ export declare class Reads {
      */
     list(prefix: Data, options?: CallOptions, known?: Listing): Promise<Listing>;
 }
+/**
+ * Returns the result of a get.
+ * @param {Uint8Array} key
+ * @param {Response} response
+ */
+export declare function readKey(key: Uint8Array, response: Response): Item | null;

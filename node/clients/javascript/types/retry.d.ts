@@ -82,8 +82,9 @@ export declare class RetryState {
      * @param {Request} request
      * @param {number} timeoutMs
      * @param {AbortSignal} [closing] Ends the call at its next pause.
+     * @param {number} [spentMs] The part of the timeout that is over.
      */
-    constructor(request: Request, timeoutMs: number, closing?: AbortSignal);
+    constructor(request: Request, timeoutMs: number, closing?: AbortSignal, spentMs?: number);
     /** The time for an attempt that begins now. */
     get attemptMs(): number;
     /**
@@ -92,18 +93,28 @@ export declare class RetryState {
      */
     note(address: Address, failure: FailedAttempt): void;
     /**
-     * Waits before the next round of attempts, at least for the time that the store requested. Throws the final error if there is no time for
-     * another attempt.
+     * Returns the time to wait before the next attempt. After a round, it is at least the time that the store requested. Throws the final error if
+     * there is no time for another attempt.
      * @param {boolean} isRoundOver
      * @param {number} [leastMs]
+     */
+    nextPauseMs(isRoundOver: boolean, leastMs?: number): number;
+    /**
+     * Waits between two rounds of attempts. Throws the final error if the client is closed.
+     * @param {number} ms
      * @param {AbortSignal} [signal]
      */
-    pause(isRoundOver: boolean, leastMs?: number, signal?: AbortSignal): Promise<void>;
+    pause(ms: number, signal?: AbortSignal): Promise<void>;
+    /** Throws the final error if it is too late for an attempt after `waitMs`. */
+    checkTime(waitMs?: number): void;
+    /** Throws the final error if the client was closed. */
+    checkOpen(): void;
     /** Throws the final error if an endpoint's handshake of this round was rejected, and no other address was reached. */
     checkTls(): void;
     /**
      * Returns the error for a rejection that came after an attempt with an unknown outcome.
      * @param {import('./errors.js').AnnulusError} error
+     * @param {boolean} [isUnrelated] Whether the caller knows that the rejection shows nothing about the earlier attempt.
      */
-    settle(error: import('./errors.js').AnnulusError): import("./errors.js").AnnulusError;
+    settle(error: import('./errors.js').AnnulusError, isUnrelated?: boolean): import("./errors.js").AnnulusError;
 }

@@ -4,6 +4,7 @@ export declare class Ring {
     #private;
     cluster: string;
     epoch: number;
+    hasBatches: boolean;
     /**
      * The client address of each member, by its id.
      * @type {Map<string, string>}

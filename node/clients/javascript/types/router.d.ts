@@ -16,6 +16,8 @@ export declare class Router {
      * @param {boolean} discover
      */
     constructor(endpoints: Address[], credentials: import('./credentials.js').Credentials, discover: boolean);
+    /** The cached ring, if there is one. */
+    get ring(): import("./ring.js").Ring | undefined;
     /**
      * Returns the address for the next attempt of a call.
      * @param {import('./retry.js').RetryState} retry
@@ -37,4 +39,11 @@ export declare class Router {
     send(address: Address, { key, ...message }: Message & {
         key?: Uint8Array;
     }, options: SendOptions): Promise<import("./transport.js").Response>;
+    /**
+     * Learns from the response to a request, or to an item of a batch. Throws `FailedAttempt` if an endpoint may have another result.
+     * @param {Address} address
+     * @param {Uint8Array | undefined} key
+     * @param {Response} response
+     */
+    noteResult(address: Address, key: Uint8Array | undefined, response: Response): void;
 }

@@ -44,6 +44,10 @@ export type SendOptions = {
      * Called when the response begins.
      */
     onResponse?: () => void;
+    /**
+     * Gets the body as it arrives, if the status is 200. That body can pause for `limitMs`.
+     */
+    onPart?: (part: Buffer) => void;
 };
 export type Response = {
     status: number;
@@ -63,6 +67,7 @@ export type Response = {
  * @property {boolean} [isBackground] If true, the request does not keep the process running.
  * @property {AbortSignal} [signal]
  * @property {() => void} [onResponse] Called when the response begins.
+ * @property {(part: Buffer) => void} [onPart] Gets the body as it arrives, if the status is 200. That body can pause for `limitMs`.
  */
 /**
  * A response. `sent` is the time just before the request was sent. The body is complete, unless the response has a `stream`.

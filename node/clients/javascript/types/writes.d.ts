@@ -1,4 +1,5 @@
 /** Write operations, shared by clients and locks. A lock adds its fence. */
+import { Batch } from './batch.js';
 import { Transaction } from './transaction.js';
 export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
@@ -24,6 +25,7 @@ export type PutOptions = {
  * Each retries after member failures and lost responses, and writes only once.
  */
 export declare class Writes {
+    #private;
     /**
      * Writes a key and returns its new version.
      *
@@ -75,4 +77,10 @@ export declare class Writes {
      * @param {string} [id]
      */
     transaction(id?: string): Transaction;
+    /**
+     * Starts a batch: any number of independent gets, puts and deletes, which share requests.
+     *
+     * It is not atomic, and its items run in any order.
+     */
+    batch(): Batch;
 }
