@@ -292,7 +292,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "ruff-format",
-        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/etcd tests/monitoring tests/slow",
+        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/etcd tests/instructions tests/monitoring tests/slow",
         needs: &[Tool::Ruff],
         ..CHECK
     },
@@ -384,6 +384,13 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "etcd-storage-lint", command: "staticcheck ./...", needs: &[Tool::Staticcheck], ..STORAGE_TESTS },
     // Builds the binary that the README's first command runs.
     Step { name: "build", command: "cargo build --release --package annulus --no-default-features", ..CHECK },
+    Step {
+        name: "instructions",
+        command: "python3 tests/instructions/count.py",
+        needs: &[Tool::Python, Tool::Valgrind],
+        inputs: Some(Inputs { package: "annulus", paths: &["tests/instructions", "tests/simulator"] }),
+        ..CHECK
+    },
     Step {
         name: "sim",
         // In this profile, the seeds save more time than the separate build takes.

@@ -24,6 +24,7 @@ pub(crate) enum Tool {
     Prometheus,
     Promtool,
     Strace,
+    Valgrind,
     /// The right to create namespaces of Linux, and the program `ip`.
     Namespaces,
     /// The commit of the last release. A shallow clone or a source archive lacks it.
@@ -53,6 +54,7 @@ impl Tool {
             Tool::Prometheus => "Prometheus",
             Tool::Promtool => "promtool",
             Tool::Strace => "strace",
+            Tool::Valgrind => "valgrind",
             Tool::Namespaces => "iproute2 with user namespaces",
             Tool::History => "the git history",
         }
@@ -82,6 +84,7 @@ impl Tool {
             Tool::Prometheus => "prometheus --version",
             Tool::Promtool => "promtool --version",
             Tool::Strace => "strace --output=/dev/null true",
+            Tool::Valgrind => "valgrind --version",
             Tool::Namespaces => "unshare --map-root-user --net --mount --pid --fork --mount-proc ip link set lo up",
             Tool::History => "tests/compatibility/released commit",
         }
@@ -109,6 +112,7 @@ impl Tool {
             Tool::Protoc => "apt install protobuf-compiler libprotobuf-dev",
             Tool::Prometheus | Tool::Promtool => "apt install prometheus",
             Tool::Strace => "apt install strace",
+            Tool::Valgrind => "apt install valgrind",
             Tool::Namespaces => "apt install iproute2 util-linux mount",
             Tool::History => "git fetch --unshallow",
         }

@@ -24,10 +24,23 @@ pub enum Load {
     Get,
     /// Unconditional puts.
     Put,
+    /// Puts with an idempotency key, as the client libraries send them.
+    IdempotentPut,
     /// Acquisitions of a free lock. Each is one operation together with its release.
     Lock,
     /// Transactions without an id that put two keys in two partitions.
     Transaction,
+}
+
+impl Load {
+    /// All loads, with their names in the recorded costs.
+    pub const ALL: [(&str, Self); 5] = [
+        ("get", Self::Get),
+        ("put", Self::Put),
+        ("idempotent-put", Self::IdempotentPut),
+        ("lock-and-unlock", Self::Lock),
+        ("transaction", Self::Transaction),
+    ];
 }
 
 /// A request for the leader of a group.
@@ -55,9 +68,11 @@ impl LoadClient {
         let (partition, value) = (map.partition_of(key.bytes()), || Bytes::from(vec![b'v'; VALUE_BYTES]));
         let operation = match load {
             Load::Get => Operation::Get { key, consistency: Consistency::Linearizable },
-            Load::Put => {
+            Load::Put | Load::IdempotentPut => {
+                let idempotency_key =
+                    (load == Load::IdempotentPut).then(|| format!("{:032x}", self.request_id()).into());
                 let (condition, change) = (Condition::Always, Change::Put { value: value(), ttl_ms: None });
-                Operation::Write(Write { key, condition, change, idempotency_key: None, age_ms: 0, fence: None })
+                Operation::Write(Write { key, condition, change, idempotency_key, age_ms: 0, fence: None })
             }
             Load::Lock => Operation::Lock(lock::Command::Acquire(Acquire {
                 name: self.lock_name(),

@@ -16,8 +16,6 @@ use annulus_simulator::work::{Meter, PerOperation};
 static ALLOCATOR: Allocator<System> = Allocator::system();
 
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/costs.txt");
-const LOADS: [(&str, Load); 4] =
-    [("get", Load::Get), ("put", Load::Put), ("lock-and-unlock", Load::Lock), ("transaction", Load::Transaction)];
 /// Allowed relative increase of a count.
 const TOLERANCE: f64 = 0.1;
 
@@ -72,7 +70,7 @@ fn costs_of(operation: &str, load: Load) -> [Cost; 6] {
 
 #[test]
 fn no_operation_costs_more_than_recorded() {
-    let threads = LOADS.map(|(operation, load)| std::thread::spawn(move || costs_of(operation, load)));
+    let threads = Load::ALL.map(|(operation, load)| std::thread::spawn(move || costs_of(operation, load)));
     let costs: Vec<Cost> = threads.into_iter().flat_map(|thread| thread.join().expect("the load runs")).collect();
     let current: String = costs.iter().map(Cost::line).collect();
     print!("{current}");
