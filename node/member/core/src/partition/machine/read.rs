@@ -357,6 +357,11 @@ impl Partition {
         restore::Status { progress: self.restore.progress(), bytes }
     }
 
+    /// Returns the same without the size, which takes longer to compute.
+    pub(crate) fn restore_progress(&self) -> restore::Progress {
+        self.restore.progress()
+    }
+
     /// Returns the version of the log entry at `index`. Lock tokens are versions, too.
     pub fn version_at(&self, index: u64) -> u64 {
         self.restore.version_at(index)

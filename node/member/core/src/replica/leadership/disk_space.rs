@@ -62,14 +62,10 @@ impl Disks {
         let state = node.conf_state();
         // While the configuration is joint, entries need a majority of both sets.
         [&state.voters, &state.voters_outgoing].into_iter().all(|voters| {
-            let disks: Vec<DiskState> = voters
-                .iter()
-                .copied()
-                .filter_map(MemberId::new)
-                .map(|voter| self.disk_or(node, voter, assumed))
-                .collect();
-            let enough = disks.iter().filter(|disk| **disk == DiskState::Enough).count();
-            !disks.contains(&DiskState::Full) || enough > disks.len() / 2
+            let disks =
+                voters.iter().copied().filter_map(MemberId::new).map(|voter| self.disk_or(node, voter, assumed));
+            let count = |wanted| disks.clone().filter(|disk| *disk == wanted).count();
+            count(DiskState::Full) == 0 || count(DiskState::Enough) > voters.len() / 2
         })
     }
 }

@@ -197,7 +197,7 @@ impl Records {
     /// Whether the partition is not completely restored.
     pub fn is_restoring(&self, node: &Node) -> bool {
         let Some(partition) = self.partition() else { return false };
-        let progress = partition.restore_status().progress;
+        let progress = partition.restore_progress();
         // A recovery can create a partition again, without the record of its restore.
         let is_awaited = self.awaits_restore && progress.version_base == 0 && node.applied().index < JUMP;
         progress.is_unfinished() || is_awaited

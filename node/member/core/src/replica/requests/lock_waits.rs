@@ -114,6 +114,11 @@ impl LockWaits {
         self.count
     }
 
+    /// Whether [`Self::drain`] would change nothing.
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty() && self.leaving.is_empty() && self.search.is_none()
+    }
+
     /// Whether there are places to give up, or to search for.
     pub fn has_leaving(&self) -> bool {
         !self.leaving.is_empty() || self.search.as_ref().is_some_and(|search| search.is_due)

@@ -526,7 +526,10 @@ impl Requests {
     /// Rejects the requests that only a leader can serve. Proposals keep waiting, because the next leader may commit them.
     pub fn reject_as_follower(&mut self, node: &Node, round: &mut Round) {
         self.txns.forget_proposed();
-        self.reject_waiting(&replies::not_leader(node), round);
+        // A follower comes here in each of its rounds.
+        if !(self.lock_waits.is_empty() && self.txns.is_empty() && self.reads.is_empty()) {
+            self.reject_waiting(&replies::not_leader(node), round);
+        }
     }
 
     fn reject_waiting(&mut self, reply: &Reply, round: &mut Round) {

@@ -27,6 +27,11 @@ impl Reads {
         self.waiting.len() + self.submitted.iter().chain(&self.confirmed).map(|(_, reads)| reads.len()).sum::<usize>()
     }
 
+    /// Whether [`Self::drain`] would change nothing.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.submitted.is_empty() && self.confirmed.is_empty()
+    }
+
     /// Returns whether any read is not yet submitted.
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()

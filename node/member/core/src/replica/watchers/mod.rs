@@ -140,9 +140,15 @@ impl Watchers {
 
     /// Sends the changes of a round to the waiting requests, and notifies the watched followers.
     pub fn end_round(&mut self, cx: &mut Context, node: &Node, records: &Records) {
-        self.respond_to_waiters(cx, node, records);
-        self.send_keyspace_changes(cx, node, records);
-        self.notify_watched_followers(node, cx.round);
+        if !self.waiting.is_empty() {
+            self.respond_to_waiters(cx, node, records);
+        }
+        if !self.of_keyspaces.is_empty() {
+            self.send_keyspace_changes(cx, node, records);
+        }
+        if !self.followers.is_empty() {
+            self.notify_watched_followers(node, cx.round);
+        }
     }
 
     /// Responds to the waiting requests that have a change, or must not wait longer.

@@ -174,6 +174,11 @@ impl BlockedRequests {
         std::mem::take(&mut self.requests).into_values().map(|(request, ..)| request.caller.request).collect()
     }
 
+    /// Whether [`Self::drain`] would change nothing.
+    pub fn is_empty(&self) -> bool {
+        self.requests.is_empty() && self.waiting.is_empty() && self.due.is_empty()
+    }
+
     /// Removes requests whose deadline has passed.
     pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
         let late = self.requests.iter().filter(|(_, (request, ..))| request.caller.deadline <= now);

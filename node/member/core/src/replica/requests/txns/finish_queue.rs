@@ -99,6 +99,11 @@ impl FinishQueue {
         self.queue.drain()
     }
 
+    /// Whether [`Self::drain`] would change nothing.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty() && !self.is_due
+    }
+
     /// Removes the steps of requests whose deadline has passed.
     pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
         let late = self.queue.expired(now);

@@ -300,6 +300,11 @@ impl Transactions {
         self.proposed_holds.clear();
     }
 
+    /// Whether [`Self::drain`] would change nothing.
+    pub fn is_empty(&self) -> bool {
+        self.blocked.is_empty() && self.finish_queue.is_empty()
+    }
+
     /// Removes all requests.
     pub fn drain(&mut self) -> impl Iterator<Item = RequestId> {
         self.blocked.drain().into_iter().chain(self.finish_queue.drain())

@@ -113,7 +113,8 @@ impl ProposedHolds {
 
     /// Removes everything, because the replica no longer leads.
     pub fn clear(&mut self) {
-        self.by_resource.clear();
-        self.entries.clear();
+        if !(self.by_resource.is_empty() && self.entries.is_empty()) {
+            *self = Self::default();
+        }
     }
 }
