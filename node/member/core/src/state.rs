@@ -14,11 +14,27 @@ use crate::fetch::Attempts;
 
 /// Identifies the records of one group in one generation. A snapshot is received into the next generation, which then
 /// replaces the current one atomically.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct TableId {
     pub group: GroupId,
     /// Counts the snapshots that the group has been restored from.
     pub generation: u32,
+}
+
+/// Sorts by group and generation. Each read and write searches for its table, so both are compared at once.
+impl Ord for TableId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        let number = |table: &Self| u64::from(table.group.0) << 32 | u64::from(table.generation);
+        number(self).cmp(&number(other))
+    }
+}
+
+impl PartialOrd for TableId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl TableId {

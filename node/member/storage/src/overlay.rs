@@ -226,8 +226,9 @@ impl<'a> Layers<'a> {
     ) -> Self {
         let newer = newer.filter(|_| !(planted(Bug::LateReadMissesWrites) && attempt.is_repeated()));
         let (newer, older) = if planted(Bug::OverlayMergedInWrongOrder) { (older, newer) } else { (newer, older) };
-        let older = older.filter(|_| !newer.is_some_and(|changes| changes.cleared));
-        let cleared = [newer, older].into_iter().flatten().any(|changes| changes.cleared);
+        let is_cleared = |changes: Option<&OverlayTable>| changes.is_some_and(|changes| changes.cleared);
+        let older = older.filter(|_| !is_cleared(newer));
+        let cleared = is_cleared(newer) || is_cleared(older);
         Self { newer, older, stored: stored.filter(|_| !cleared), attempt, reads_disk: false, is_current: false }
     }
 
@@ -254,7 +255,8 @@ impl<'a> Layers<'a> {
 
     fn change(&self, key: &[u8]) -> Option<&'a Option<Bytes>> {
         let wanted = BorrowedKey::new(key);
-        [self.newer, self.older].into_iter().flatten().find_map(|changes| changes.records.get::<dyn Lookup>(&wanted))
+        let find = |changes: Option<&'a OverlayTable>| changes?.records.get::<dyn Lookup>(&wanted);
+        find(self.newer).or_else(|| find(self.older))
     }
 
     pub(super) fn range(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error> {

@@ -34,7 +34,7 @@ fn prefix_of(bytes: &[u8]) -> Prefix {
     let mut prefix = [[0; 8]; 3];
     let length = bytes.len().min(size_of::<Prefix>());
     prefix.as_flattened_mut()[..length].copy_from_slice(&bytes[..length]);
-    prefix.map(u64::from_be_bytes)
+    [u64::from_be_bytes(prefix[0]), u64::from_be_bytes(prefix[1]), u64::from_be_bytes(prefix[2])]
 }
 
 impl OverlayKey {
@@ -82,11 +82,13 @@ impl Lookup for BorrowedKey<'_> {
     }
 }
 
+#[inline]
 fn compare<A: Lookup + ?Sized, B: Lookup + ?Sized>(a: &A, b: &B) -> Ordering {
     a.prefix().cmp(b.prefix()).then_with(|| a.bytes().cmp(b.bytes()))
 }
 
 impl Ord for OverlayKey {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self, other)
     }
@@ -113,6 +115,7 @@ impl<'a> Borrow<dyn Lookup + 'a> for OverlayKey {
 }
 
 impl Ord for dyn Lookup + '_ {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self, other)
     }

@@ -1,6 +1,6 @@
 //! Writing to a buffer and reading from it, and the errors of decoding.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
 /// A decoding error. `what` names the structure that was being decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -50,22 +50,22 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// Appends encoded values to a buffer.
 #[derive(Debug, Default)]
 pub struct Writer {
-    buffer: BytesMut,
+    buffer: Vec<u8>,
 }
 
 impl Writer {
     /// Creates a writer with the given capacity in bytes.
     pub fn with_capacity(bytes: usize) -> Self {
-        Self { buffer: BytesMut::with_capacity(bytes) }
+        Self { buffer: Vec::with_capacity(bytes) }
     }
 
     /// Creates a writer that appends to `buffer`.
-    pub fn after(buffer: BytesMut) -> Self {
+    pub fn after(buffer: Vec<u8>) -> Self {
         Self { buffer }
     }
 
     /// Returns the buffer, with the encoded bytes at its end.
-    pub fn into_buffer(self) -> BytesMut {
+    pub fn into_buffer(self) -> Vec<u8> {
         self.buffer
     }
 
@@ -80,39 +80,46 @@ impl Writer {
     }
 
     /// Writes one byte.
+    #[inline]
     pub fn u8(&mut self, value: u8) {
-        self.buffer.put_u8(value);
+        self.buffer.push(value);
     }
 
     /// Writes a little-endian `u16`.
+    #[inline]
     pub fn u16(&mut self, value: u16) {
-        self.buffer.put_u16_le(value);
+        self.raw(&value.to_le_bytes());
     }
 
     /// Writes a little-endian `u32`.
+    #[inline]
     pub fn u32(&mut self, value: u32) {
-        self.buffer.put_u32_le(value);
+        self.raw(&value.to_le_bytes());
     }
 
     /// Writes a little-endian `u64`.
+    #[inline]
     pub fn u64(&mut self, value: u64) {
-        self.buffer.put_u64_le(value);
+        self.raw(&value.to_le_bytes());
     }
 
     /// Writes one byte, 0 or 1.
+    #[inline]
     pub fn bool(&mut self, value: bool) {
-        self.buffer.put_u8(u8::from(value));
+        self.u8(u8::from(value));
     }
 
     /// Writes a length-prefixed byte string.
+    #[inline]
     pub fn bytes(&mut self, value: &[u8]) {
-        self.buffer.put_u32_le(u32::try_from(value.len()).expect("no byte string is 4 GiB long"));
-        self.buffer.put_slice(value);
+        self.u32(u32::try_from(value.len()).expect("no byte string is 4 GiB long"));
+        self.raw(value);
     }
 
     /// Writes bytes without a length prefix.
+    #[inline]
     pub fn raw(&mut self, value: &[u8]) {
-        self.buffer.put_slice(value);
+        self.buffer.extend_from_slice(value);
     }
 
     /// Writes a presence flag, then the value if there is one.
@@ -138,7 +145,7 @@ impl Writer {
 
     /// Returns the encoded bytes.
     pub fn finish(self) -> Bytes {
-        self.buffer.freeze()
+        self.buffer.into()
     }
 }
 
@@ -191,31 +198,40 @@ impl Reader {
         self.need(1).map(|()| self.buffer[0])
     }
 
+    /// Reads `N` bytes as a copy.
+    #[inline]
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        let array = *self.buffer.first_chunk().ok_or(Error::Truncated { what: self.what })?;
+        self.buffer.advance(N);
+        Ok(array)
+    }
+
     /// Reads one byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8> {
-        self.need(1)?;
-        Ok(self.buffer.get_u8())
+        self.array().map(u8::from_le_bytes)
     }
 
     /// Reads a little-endian `u16`.
+    #[inline]
     pub fn u16(&mut self) -> Result<u16> {
-        self.need(2)?;
-        Ok(self.buffer.get_u16_le())
+        self.array().map(u16::from_le_bytes)
     }
 
     /// Reads a little-endian `u32`.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32> {
-        self.need(4)?;
-        Ok(self.buffer.get_u32_le())
+        self.array().map(u32::from_le_bytes)
     }
 
     /// Reads a little-endian `u64`.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64> {
-        self.need(8)?;
-        Ok(self.buffer.get_u64_le())
+        self.array().map(u64::from_le_bytes)
     }
 
     /// Reads one byte, which must be 0 or 1.
+    #[inline]
     pub fn bool(&mut self) -> Result<bool> {
         match self.u8()? {
             0 => Ok(false),
@@ -225,12 +241,14 @@ impl Reader {
     }
 
     /// Reads a length-prefixed byte string.
+    #[inline]
     pub fn bytes(&mut self) -> Result<Bytes> {
         let length = self.u32()? as usize;
         self.raw(length)
     }
 
     /// Reads exactly `length` bytes.
+    #[inline]
     pub fn raw(&mut self, length: usize) -> Result<Bytes> {
         self.need(length)?;
         Ok(self.buffer.split_to(length))

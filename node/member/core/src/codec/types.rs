@@ -85,7 +85,7 @@ impl<const N: usize> Codec for [u8; N] {
     }
 
     fn read(reader: &mut Reader) -> Result<Self> {
-        reader.raw(N)?[..].try_into().map_err(|_| reader.out_of_range())
+        reader.array()
     }
 }
 

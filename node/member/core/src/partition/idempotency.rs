@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use crate::codec;
 use crate::partition::codec::write_write;
-use crate::partition::command::{Outcome, Write};
+use crate::partition::command::{Change, Outcome, Write};
 use crate::partition::context::Context;
 use crate::partition::record::{IDEMPOTENCY_EXPIRY, Idempotency, Meta, expiry_key, idempotency_key};
 use crate::partition::table::{Error, Table};
@@ -119,7 +119,9 @@ fn with_ttl(table: Table<'_>, clock_ms: u64, key: &Key, outcome: Outcome) -> Res
 
 /// Returns the SHA-256 of the encoded write, excluding its idempotency key, age and fence.
 fn digest_of(write: &Write) -> [u8; 32] {
-    let mut writer = codec::Writer::with_capacity(256);
+    let value_bytes =
+        if let Change::Put { value, .. } | Change::Update { value } = &write.change { value.len() } else { 0 };
+    let mut writer = codec::Writer::with_capacity(64 + write.key.bytes().len() + value_bytes);
     write_write(&mut writer, &Write { idempotency_key: None, age_ms: 0, fence: None, ..write.clone() });
-    Sha256::digest(writer.finish()).into()
+    Sha256::digest(writer.written()).into()
 }

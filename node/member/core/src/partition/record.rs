@@ -158,18 +158,14 @@ pub(super) fn split_txn_key(key: &[u8]) -> Result<txn::Id> {
 }
 
 fn kind_key(kind: u8, name: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(1 + name.len());
-    bytes.put_u8(kind);
-    bytes.put_slice(name);
-    bytes.freeze()
+    let mut bytes = Vec::with_capacity(1 + name.len());
+    bytes.push(kind);
+    bytes.extend_from_slice(name);
+    bytes.into()
 }
 
 pub(super) fn expiry_key(kind: u8, deadline_ms: u64, record_key: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(9 + record_key.len());
-    bytes.put_u8(kind);
-    bytes.put_u64(deadline_ms);
-    bytes.put_slice(record_key);
-    bytes.freeze()
+    [&[kind][..], &deadline_ms.to_be_bytes(), record_key].concat().into()
 }
 
 /// Splits an expiry key into the deadline and the key of the expiring record.

@@ -23,7 +23,6 @@ use std::sync::Arc;
 
 use annulus_core::bugs::{Bug, planted};
 use annulus_core::lane::GroupWrite;
-use bytes::BytesMut;
 
 use self::record::{BASE, Header, ROUND, encode};
 use super::checkpoint_stages::{Checkpointed, Segment};
@@ -53,7 +52,7 @@ pub struct Wal {
     /// End of the preallocated part of the file.
     allocated: u64,
     /// Records that were appended and not written yet.
-    pending: BytesMut,
+    pending: Vec<u8>,
     /// Sequence of the last record appended.
     appended: u64,
     /// Sequence of the last record that is durable.
@@ -122,7 +121,7 @@ impl Wal {
         self.end += self.pending.len() as u64;
         self.pending.clear();
         if self.pending.capacity() > KEPT_BUFFER_BYTES {
-            self.pending = BytesMut::new();
+            self.pending = Vec::new();
         }
         self.synced = self.appended;
         Ok(())
@@ -309,7 +308,7 @@ impl Wal {
             spare,
             end,
             allocated,
-            pending: BytesMut::new(),
+            pending: Vec::new(),
             appended,
             synced: appended,
             poisoned: false,

@@ -14,7 +14,7 @@ use std::ops::Range;
 use annulus_core::codec::{Result, Writer};
 use annulus_core::lane::GroupWrite;
 use annulus_core::wal::{read_groups, write_groups};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 /// Version of the record format.
 pub(super) const VERSION: u8 = annulus_core::wal::VERSION;
@@ -43,13 +43,13 @@ pub(super) struct Header {
 
 /// Encodes a record with its length and checksum.
 pub(super) fn encode(header: Header, groups: &[GroupWrite]) -> Bytes {
-    let mut buffer = BytesMut::new();
+    let mut buffer = Vec::new();
     append(&mut buffer, header, groups);
-    buffer.freeze()
+    buffer.into()
 }
 
 /// Like [`encode`], at the end of `buffer`.
-pub(super) fn append(buffer: &mut BytesMut, header: Header, groups: &[GroupWrite]) {
+pub(super) fn append(buffer: &mut Vec<u8>, header: Header, groups: &[GroupWrite]) {
     let start = buffer.len();
     buffer.reserve(1024 + groups.iter().map(estimated_bytes).sum::<usize>());
     let mut writer = Writer::after(std::mem::take(buffer));

@@ -46,7 +46,7 @@ impl BatchKey {
 }
 
 /// Adds an outcome to a record. An empty buffer becomes a new record.
-pub(super) fn append(record: &mut BytesMut, id: &Id, decision: Decision) {
+pub(super) fn append(record: &mut Vec<u8>, id: &Id, decision: Decision) {
     if record.is_empty() {
         record.reserve(FULL_BYTES + SPARE_BYTES);
         record.put_u8(VERSION);

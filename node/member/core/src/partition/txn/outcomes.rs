@@ -15,9 +15,8 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use annulus_types::tally::Tally;
 use annulus_types::txn::Name;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hashbrown::HashTable;
 
 use crate::bugs::{Bug, planted};
@@ -44,7 +43,7 @@ pub(super) struct Outcomes {
     /// One slot for each outcome. The code never iterates over it.
     index: HashTable<Slot>,
     /// Record of the last batch.
-    newest: BytesMut,
+    newest: Vec<u8>,
     /// Length of the prefix of `newest` that the state has.
     written: usize,
 }
@@ -57,7 +56,7 @@ struct Slot {
 }
 
 fn hash_of(name: &Name) -> u32 {
-    (Tally::of_parts(&[name.bytes()]).hash >> 32) as u32
+    crc32fast::hash(name.bytes())
 }
 
 /// Returns the hash for the table, which uses both its lowest and its highest bits.
