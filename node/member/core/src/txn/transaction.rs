@@ -94,8 +94,12 @@ impl Transaction {
         Some(self.then.iter().map(|action| action.key().clone()).collect())
     }
 
-    /// Returns the SHA-256 of the encoded transaction, excluding its name and fence.
+    /// Returns the SHA-256 of the encoded transaction, excluding its name and fence. It detects the reuse of a name, so a
+    /// transaction with a generated name gets a constant.
     pub fn digest(&self) -> [u8; 32] {
+        if self.name.is_made_up() {
+            return [0xff; 32];
+        }
         let whole = self.whole();
         let mut writer = Writer::with_capacity(256 + whole.bytes());
         write_part(&mut writer, &whole);

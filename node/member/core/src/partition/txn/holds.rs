@@ -121,7 +121,7 @@ impl Holds {
     pub fn insert(&mut self, id: Id, open: Open) {
         for (resource, exclusive) in &open.resources {
             // Sort by id, so that the index is the same after it is rebuilt from the records.
-            let holders = self.held.entry(resource.clone()).or_default();
+            let holders = self.held.entry(resource.clone()).or_insert_with(|| Vec::with_capacity(1));
             let place = holders.partition_point(|(holder, _)| *holder < id);
             holders.insert(place, (id.clone(), *exclusive));
         }
@@ -132,10 +132,11 @@ impl Holds {
     pub fn remove(&mut self, id: &Id) -> Option<Open> {
         let open = self.open.remove(id)?;
         for (resource, _) in &open.resources {
-            if let Some(holders) = self.held.get_mut(resource) {
+            // Most resources have one holder.
+            if let Some((resource, mut holders)) = self.held.remove_entry(resource) {
                 holders.retain(|(holder, _)| holder != id);
-                if holders.is_empty() {
-                    self.held.remove(resource);
+                if !holders.is_empty() {
+                    self.held.insert(resource, holders);
                 }
             }
         }
