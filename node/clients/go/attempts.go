@@ -46,13 +46,16 @@ func (a *attempts) send(ctx context.Context, op *operation, budget budget) (*res
 
 // record classifies the result of a request, and keeps what it shows about the members.
 func (a *attempts) record(ctx context.Context, op *operation, answer *response, err error) (verdict, error) {
-	var lost *lostRequest
+	lost := asLost(err)
 	switch {
-	case errors.As(err, &lost):
+	case lost != nil:
 		a.recordLoss(ctx, op, lost)
 	case a.isMisdirected(ctx, op, answer):
 		a.reject()
 		err = &lostRequest{reason: errOtherStore}
+	case a.isLeader && answer.header.Get("Annulus-Leader") == "":
+		// The ring already has this leader, so the key needs no second hash.
+		a.sender.learn(a.target.address, "", answer)
 	default:
 		a.sender.learn(a.target.address, op.key, answer)
 	}

@@ -12,8 +12,9 @@ const transactionMemory = 8 * time.Minute
 // sender sends operations to a store.
 type sender struct {
 	*connector
-	servers *servers
-	session *session
+	servers  *servers
+	session  *session
+	combiner *combiner
 	// timeout limits an operation with all of its requests.
 	timeout time.Duration
 }
@@ -24,31 +25,38 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 		return err
 	}
 	defer runtime.KeepAlive(ctx)
-	bound, cancel := s.session.bind(withoutPin(ctx), closeDelay)
-	defer cancel(nil)
-	return s.run(bound, op)
+	return s.runInSession(withoutPin(ctx), s.session.enter(), op)
 }
 
 // run sends a request until its outcome is known, or the time of the sender or the context is over.
 func (s *sender) run(ctx context.Context, op *operation) error {
+	return s.runInSession(ctx, nil, op)
+}
+
+// runInSession is like run. It also ends soon after the session, unless that is nil.
+func (s *sender) runInSession(ctx, session context.Context, op *operation) error {
 	if ctx.Err() != nil {
 		return op.gaveUp(ctx, nil, nil)
 	}
 	budget := newBudget(ctx, s.timeout, 0)
-	timed, cancel := context.WithDeadline(ctx, budget.deadline)
-	defer cancel()
+	timed := &callContext{caller: ctx, session: session, deadline: budget.deadline}
+	defer timed.close()
 	// Idempotency keys expire in the store even while this machine is suspended.
-	began := now()
+	began := recentNow()
 	attempts := s.newAttempts(op.key)
 	for {
-		age := now() - began
-		if _, isNamed := op.header[idempotencyKey]; isNamed && attempts.doubt != nil {
-			op.header[idempotencyAge] = durationText(max(age, 1))
+		if attempts.doubt != nil {
+			age := now() - began
+			if _, isNamed := op.header[idempotencyKey]; isNamed {
+				op.header[idempotencyAge] = durationText(max(age, 1))
+			}
+			if op.effect == transactional && age > transactionMemory {
+				break
+			}
 		}
-		if op.effect == transactional && attempts.doubt != nil && age > transactionMemory {
-			break
-		}
-		answer, verdict, reason := attempts.send(timed, op, budget)
+		limits := attempts.begin(op, budget)
+		answer, err := s.sendCombined(timed, op, attempts.target, limits)
+		verdict, reason := attempts.record(timed, op, answer, err)
 		switch verdict {
 		case done:
 			return nil
@@ -69,7 +77,7 @@ func (s *sender) run(ctx context.Context, op *operation) error {
 	}
 	if budget.isCallers && timed.Err() != nil {
 		// The two contexts have separate timers.
-		<-ctx.Done()
+		<-timed.bound.Done()
 	}
-	return op.gaveUp(ctx, attempts.doubt, attempts.failure)
+	return op.gaveUp(timed.started().bound, attempts.doubt, attempts.failure)
 }

@@ -19,7 +19,8 @@ import (
 // defaultTimeout limits an operation with all of its requests.
 const defaultTimeout = 10 * time.Second
 
-// Client is a client of one store. It is safe for concurrent use, and reuses its connections.
+// Client is a client of one store. It is safe for concurrent use, and reuses its connections. Concurrent gets, puts and deletes
+// share requests.
 type Client struct{ writes }
 
 // Item is a key with its value.
@@ -58,7 +59,7 @@ func NewWithCredentials(credentials Credentials, endpoints ...string) (*Client, 
 	if err != nil {
 		return nil, invalid("new client", "%v", err)
 	}
-	sender := &sender{connector: connector, servers: newServers(hosts, true), session: newSession(), timeout: defaultTimeout}
+	sender := &sender{connector: connector, servers: newServers(hosts, true), session: newSession(), combiner: newCombiner(), timeout: defaultTimeout}
 	return &Client{writes{sender: sender}}, nil
 }
 
@@ -71,7 +72,8 @@ func (c *Client) WithTimeout(timeout time.Duration) *Client {
 	return &Client{writes{sender: &sender, fence: c.fence}}
 }
 
-// WithoutDiscovery returns a client that uses the same connections, and sends requests only to the given endpoints.
+// WithoutDiscovery returns a client that uses the same connections, and sends requests only to the given endpoints. It does not
+// fetch the ring, so each of its calls has its own request.
 func (c *Client) WithoutDiscovery() *Client {
 	sender := *c.sender
 	sender.servers = newServers(sender.servers.hosts, false)
@@ -96,10 +98,10 @@ func (c *Client) Close() {
 
 // Get returns a key with its value. It fails with [ErrKeyNotFound] if the key does not exist.
 func (c *Client) Get(ctx context.Context, key string) (*Item, error) {
-	return c.get(ctx, key, "")
+	return c.sender.get(ctx, key, "")
 }
 
-func (c *Client) get(ctx context.Context, key, query string) (*Item, error) {
+func (s *sender) get(ctx context.Context, key, query string) (*Item, error) {
 	op, err := keyOperation("get", key)
 	if err != nil {
 		return nil, err
@@ -107,8 +109,8 @@ func (c *Client) get(ctx context.Context, key, query string) (*Item, error) {
 	item := &Item{Key: key}
 	op.effect, op.method, op.query = reading, http.MethodGet, query
 	op.read = func(answer *response) (err error) {
-		item.Value, item.TTL = answer.body, 0
-		if text := answer.header.Get("Annulus-TTL"); text != "" {
+		item.Value, item.TTL = answer.body, answer.ttl
+		if text := answer.header.Get("Annulus-Ttl"); text != "" {
 			ms, err := strconv.ParseInt(strings.TrimSuffix(text, "ms"), 10, 64)
 			if err != nil {
 				return fmt.Errorf("the ttl %q", text)
@@ -118,7 +120,7 @@ func (c *Client) get(ctx context.Context, key, query string) (*Item, error) {
 		item.Version, err = versionOf(answer)
 		return err
 	}
-	if err := c.sender.do(ctx, op); err != nil {
+	if err := s.do(ctx, op); err != nil {
 		return nil, err
 	}
 	return item, nil

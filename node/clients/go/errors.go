@@ -157,11 +157,14 @@ func refusal(operation string, answer *response) *Error {
 
 // problem reads the body of an error response. A response that is not from a store has no type, only a detail.
 func (r *response) problem() *problem {
-	var read problem
-	if err := json.Unmarshal(r.body, &read); err != nil || read.Type == "" {
-		return &problem{Detail: fmt.Sprintf("unexpected response %d %s", r.status, http.StatusText(r.status))}
+	if r.parsed != nil {
+		return r.parsed
 	}
-	return &read
+	r.parsed = &problem{}
+	if err := json.Unmarshal(r.body, r.parsed); err != nil || r.parsed.Type == "" {
+		r.parsed = &problem{Detail: fmt.Sprintf("unexpected response %d %s", r.status, http.StatusText(r.status))}
+	}
+	return r.parsed
 }
 
 // invalid is the error of a call that is wrong before anything is sent.

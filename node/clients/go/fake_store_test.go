@@ -1,6 +1,7 @@
 package annulus
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"maps"
@@ -60,7 +61,8 @@ func newMembers(t *testing.T, count int) (members []*fakeMember) {
 
 func (m *fakeMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The server notices a closed connection only after the body is read.
-	if _, err := io.Copy(io.Discard, r.Body); err == nil {
+	if body, err := io.ReadAll(r.Body); err == nil {
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		m.handlerOf(w, r)(w, r)
 	}
 }

@@ -20,8 +20,8 @@ import (
 // The lease counts from the moment when the request was sent, which is before the store starts to count. So the lock counts as lost here
 // before another client can get it, even if the program was frozen or the machine was suspended.
 //
-// The methods [Lock.Put], [Lock.Delete], [Lock.DeletePrefix], [Lock.Increment] and [Lock.Transaction] write only while the lock is held, and
-// fail with [ErrLockLost] after that.
+// The methods [Lock.Put], [Lock.Delete], [Lock.DeletePrefix], [Lock.Increment], [Lock.Batch] and [Lock.Transaction] write only while the
+// lock is held, and fail with [ErrLockLost] after that.
 //
 // A lock that no code can reach is no longer renewed, and expires. So keep the lock in use, for example with `defer lock.Release()`.
 type Lock struct {

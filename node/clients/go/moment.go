@@ -58,7 +58,7 @@ func (m *Moment) ID() string { return m.id }
 
 // Get is like [Client.Get]. The remaining time of the key is that at the moment.
 func (m *Moment) Get(ctx context.Context, key string) (*Item, error) {
-	return m.client.get(ctx, key, "moment="+m.id)
+	return m.client.sender.get(ctx, key, "moment="+m.id)
 }
 
 // Scan is like [Client.Scan], but all pages show the same state.

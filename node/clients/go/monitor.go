@@ -39,13 +39,18 @@ type monitor struct {
 
 // startMonitor needs no goroutine for a request with a quick response. The caller must close the monitor.
 func (s *sender) startMonitor(ctx context.Context, op *operation, address string, limit time.Duration) *monitor {
+	return s.resumeMonitor(ctx, op, address, limit, awake())
+}
+
+// resumeMonitor is like startMonitor, for a request that has been silent since a time of the clock awake.
+func (s *sender) resumeMonitor(ctx context.Context, op *operation, address string, limit, since time.Duration) *monitor {
 	m := &monitor{}
 	m.ctx, m.abandon = context.WithCancelCause(ctx)
-	m.progress.Store(int64(awake()))
+	m.progress.Store(int64(since))
 	running, stop := context.WithCancel(m.ctx)
 	isFrozen := func() bool { return !op.isBackground && limit > frozenAfter && s.isFrozen(running, op, address) }
 	isUnready := func() bool { return !op.isBackground && s.servers.isUnready(address) }
-	timer := time.AfterFunc(min(limit, checkInterval), func() {
+	timer := time.AfterFunc(min(limit, checkInterval)-m.silence(), func() {
 		if cause := m.awaitFailure(running, limit, isFrozen, isUnready); running.Err() == nil {
 			m.abandon(cause)
 		}

@@ -15,6 +15,8 @@ const (
 	idempotencyAge = "idempotency-age"
 )
 
+const fenceHeader = "Annulus-Fence"
+
 // effect describes the consequence of retrying a request.
 type effect int
 
@@ -47,6 +49,10 @@ type operation struct {
 	isUrgent bool
 	// isBackground is whether the library sends the request for its own use. Such a request starts no health check.
 	isBackground bool
+	// isForKey is whether it is a get, a put or a delete of the key. It then has no path, and can share a batch.
+	isForKey bool
+	// onConnection runs before the first byte of a request is sent, unless it is nil.
+	onConnection func()
 	// read parses a successful response, and fails if it is invalid.
 	read func(*response) error
 }

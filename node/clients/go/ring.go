@@ -16,6 +16,8 @@ type ring struct {
 	epoch   uint64
 	// isRelayed is whether a sidecar has sent the ring. The ring then has no addresses, because all requests must go through the sidecar.
 	isRelayed bool
+	// hasBatches is whether all members serve batches.
+	hasBatches bool
 	// addresses are those that the members advertise.
 	addresses []string
 	// members has the address for each id.
@@ -28,6 +30,7 @@ type ring struct {
 type wireRing struct {
 	Cluster string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
+	Batches bool   `json:"batches"`
 	Members []struct {
 		ID      string `json:"id"`
 		Address string `json:"client_address"`
@@ -47,7 +50,7 @@ func readRing(answer *response) *ring {
 	if !isHeaderText(wire.Cluster) || bits.OnesCount(uint(len(wire.Assignments))) != 1 {
 		return nil
 	}
-	read := &ring{cluster: wire.Cluster, epoch: wire.Epoch, members: make(map[string]string)}
+	read := &ring{cluster: wire.Cluster, epoch: wire.Epoch, hasBatches: wire.Batches, members: make(map[string]string)}
 	if read.isRelayed = len(answer.header.Values("Annulus-Relay")) > 0; read.isRelayed {
 		return read
 	}

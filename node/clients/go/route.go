@@ -10,7 +10,8 @@ type target struct {
 	address string
 	isGiven bool
 	// cluster is the id of the store that the address must belong to, or empty.
-	cluster string
+	cluster    string
+	hasBatches bool
 }
 
 // route selects the addresses for the requests of one operation: the leader of its key, the other replicas, and then all addresses in turn.
@@ -25,6 +26,8 @@ type route struct {
 	target target
 	// isInTurn is whether number has selected the target.
 	isInTurn bool
+	// isLeader is whether the target was chosen as the healthy leader of the key.
+	isLeader bool
 	// staysAtTarget is whether the target has another store now, which gets the next request.
 	staysAtTarget bool
 }
@@ -40,8 +43,15 @@ func (r *route) choose() {
 	s := r.servers
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	r.isLeader = false
 	if r.staysAtTarget && r.target.isGiven {
 		r.staysAtTarget, r.target = false, s.target(r.target.address)
+		return
+	}
+	replicas := s.ring.replicasOf(r.key)
+	// The rest of the function has the same result in this usual case, but needs several allocations.
+	if len(r.tried) == 0 && len(replicas) > 0 && s.isUsable(replicas[0]) && s.rank(replicas[0]) == rankHealthy {
+		r.target, r.isInTurn, r.isLeader = s.target(replicas[0]), false, true
 		return
 	}
 	usable := s.usable()
@@ -52,7 +62,6 @@ func (r *route) choose() {
 		untried = r.untried(usable)
 	}
 	inTurn := rotated(usable, int(r.number%int64(len(usable))))
-	replicas := s.ring.replicasOf(r.key)
 	candidates := slices.DeleteFunc(slices.Concat(replicas, inTurn), func(address string) bool { return !slices.Contains(untried, address) })
 	best := slices.MinFunc(candidates, func(a, b string) int { return cmp.Compare(s.rank(a), s.rank(b)) })
 	r.target, r.isInTurn = s.target(best), !slices.Contains(replicas, best)

@@ -53,10 +53,12 @@ func newServers(hosts []string, discovers bool) *servers {
 
 // state needs the mutex.
 func (s *servers) state(address string) *addressState {
-	if s.states[address] == nil {
-		s.states[address] = &addressState{}
+	state := s.states[address]
+	if state == nil {
+		state = &addressState{}
+		s.states[address] = state
 	}
-	return s.states[address]
+	return state
 }
 
 // rank needs the mutex.
@@ -88,9 +90,14 @@ func (s *servers) usable() []string {
 	return slices.Concat(s.hosts, slices.DeleteFunc(s.discovered(), isUnproven))
 }
 
+// isUsable reports whether an endpoint or an address of the ring may receive operations. It needs the mutex.
+func (s *servers) isUsable(address string) bool {
+	return s.isGiven(address) || s.state(address).isProven
+}
+
 // target needs the mutex.
 func (s *servers) target(address string) target {
-	to := target{address: address, isGiven: s.isGiven(address)}
+	to := target{address: address, isGiven: s.isGiven(address), hasBatches: s.ring != nil && s.ring.hasBatches}
 	if s.ring != nil && !s.ring.isRelayed {
 		to.cluster = s.ring.cluster
 	}
@@ -104,7 +111,8 @@ func (s *servers) mainEndpoint() int { return int(s.current % int64(len(s.hosts)
 func (s *servers) hasAlternative(address string) bool {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	return slices.ContainsFunc(s.usable(), func(other string) bool { return other != address && s.rank(other) != rankSilent })
+	isAlternative := func(other string) bool { return other != address && s.isUsable(other) && s.rank(other) != rankSilent }
+	return slices.ContainsFunc(s.hosts, isAlternative) || s.ring != nil && slices.ContainsFunc(s.ring.addresses, isAlternative)
 }
 
 func (s *servers) hasFailed(address string) bool {

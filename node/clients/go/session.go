@@ -34,13 +34,23 @@ func (s *session) current() context.Context {
 
 // bind returns the context for a call of the program. It ends at the latest when the client has been closed for delay.
 func (s *session) bind(ctx context.Context, delay time.Duration) (context.Context, context.CancelCauseFunc) {
-	bound, cancel := context.WithCancelCause(ctx)
+	return bindTo(s.enter(), ctx, delay)
+}
+
+// enter returns the context of the session to which a new call belongs.
+func (s *session) enter() context.Context {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if s.ctx.Err() != nil {
 		s.ctx, s.end = context.WithCancel(context.Background())
 	}
-	stop := context.AfterFunc(s.ctx, func() {
+	return s.ctx
+}
+
+// bindTo is like bind, for a call that has already entered its session.
+func bindTo(session, ctx context.Context, delay time.Duration) (context.Context, context.CancelCauseFunc) {
+	bound, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(session, func() {
 		// An error means that the call has ended.
 		_ = sleep(bound, delay)
 		cancel(errClientClosed)

@@ -22,6 +22,8 @@ const (
 	idleTimeout = 4 * time.Second
 	// maxResponse limits the bytes of a response. Members send at most a few MiB.
 	maxResponse = 64 << 20
+	// connectionBufferBytes lets a usual batch pass with one system call.
+	connectionBufferBytes = 16 << 10
 )
 
 // response is a complete response from an endpoint.
@@ -31,6 +33,11 @@ type response struct {
 	body   []byte
 	// sent is when the request was sent, by the clock of [now]. A lease counts from then.
 	sent time.Duration
+	// version and ttl replace their headers in the result of an item of a batch. They are 0 otherwise.
+	version uint64
+	ttl     time.Duration
+	// parsed keeps the result of the method problem.
+	parsed *problem
 }
 
 // lostRequest is a request without a response.
@@ -46,6 +53,16 @@ type lostRequest struct {
 
 func (e *lostRequest) Error() string { return e.reason.Error() }
 
+// asLost returns nil unless the error is a lost request.
+func asLost(err error) *lostRequest {
+	if err == nil {
+		return nil
+	}
+	var lost *lostRequest
+	errors.As(err, &lost)
+	return lost
+}
+
 // newTransport returns a transport for HTTP/1.1 without a proxy.
 func newTransport(config *tls.Config) *http.Transport {
 	dialer := &net.Dialer{Timeout: connectTimeout}
@@ -56,6 +73,8 @@ func newTransport(config *tls.Config) *http.Transport {
 		DisableCompression:  true,
 		IdleConnTimeout:     idleTimeout,
 		MaxIdleConnsPerHost: 64,
+		ReadBufferSize:      connectionBufferBytes,
+		WriteBufferSize:     connectionBufferBytes,
 	}
 }
 
@@ -74,7 +93,12 @@ func (s *sender) send(ctx context.Context, op *operation, to target, limits limi
 // roundTrip sends one request and waits for the header of the response. The caller must close the body.
 func (s *sender) roundTrip(ctx context.Context, op *operation, to target, storeTime time.Duration) (*http.Response, error) {
 	var connection atomic.Pointer[net.Conn]
-	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { connection.Store(&info.Conn) }}
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		connection.Store(&info.Conn)
+		if op.onConnection != nil {
+			op.onConnection()
+		}
+	}}
 	request, err := s.newRequest(httptrace.WithClientTrace(ctx, trace), op, to, storeTime)
 	if err != nil {
 		return nil, &lostRequest{reason: err}
@@ -99,7 +123,11 @@ func (s *sender) newRequest(ctx context.Context, op *operation, to target, store
 	if storeTime > 0 {
 		query = strings.TrimSuffix("timeout="+durationText(storeTime)+"&"+query, "&")
 	}
-	request, err := http.NewRequestWithContext(ctx, op.method, s.scheme+to.address+op.path, bytes.NewReader(op.body))
+	path := op.path
+	if op.isForKey {
+		path = "/v1/kv/" + escape(op.key, "/")
+	}
+	request, err := http.NewRequestWithContext(ctx, op.method, s.scheme+to.address+path, bytes.NewReader(op.body))
 	if err != nil {
 		return nil, err
 	}

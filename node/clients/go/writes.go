@@ -129,7 +129,7 @@ func (w *writes) write(ctx context.Context, op *operation) error {
 		if !strings.Contains(*w.fence, "=") || strings.ContainsFunc(strings.TrimSpace(*w.fence), unicode.IsControl) {
 			return invalid(op.title, "the fence %q is not NAME=TOKEN; pass the result of Lock.Fence to WithFence", *w.fence)
 		}
-		op.header["Annulus-Fence"] = *w.fence
+		op.header[fenceHeader] = *w.fence
 	}
 	if w.claim == nil {
 		return w.sender.do(ctx, op)
@@ -161,8 +161,15 @@ func makeRepeatable(op *operation, condition condition) {
 
 // keyOperation is an operation for one key.
 func keyOperation(verb, key string) (*operation, error) {
-	op := &operation{title: fmt.Sprintf("%s %q", verb, key), key: key, path: "/v1/kv/" + escape(key, "/")}
+	op := &operation{title: keyTitle(verb, key), key: key, isForKey: true}
 	return op, checkName(op.title, "key", key)
+}
+
+func keyTitle(verb, key string) string {
+	if isPlainText(key) {
+		return verb + ` "` + key + `"`
+	}
+	return verb + " " + strconv.Quote(key)
 }
 
 // jsonOperation is a POST that is safe to retry.
@@ -187,6 +194,9 @@ func newTransactionID() string {
 
 // versionOf reads the version of a key.
 func versionOf(answer *response) (uint64, error) {
+	if answer.version != 0 {
+		return answer.version, nil
+	}
 	tag := answer.header.Get("ETag")
 	version, err := strconv.ParseUint(strings.Trim(tag, `"`), 10, 64)
 	if err != nil {

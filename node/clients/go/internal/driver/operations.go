@@ -25,6 +25,7 @@ var operations = map[string]func(*driver, context.Context, *request) (any, error
 	"scan":      (*driver).scan,
 	"put":       (*driver).put,
 	"delete":    (*driver).delete,
+	"batch":     (*driver).batch,
 	"increment": (*driver).increment,
 	"txn":       (*driver).transaction,
 	"acquire":   (*driver).acquire,
@@ -109,16 +110,7 @@ func (d *driver) scan(ctx context.Context, r *request) (any, error) {
 }
 
 func (d *driver) put(ctx context.Context, r *request) (any, error) {
-	var options []annulus.PutOption
-	if r.TTL != nil {
-		options = append(options, annulus.TTL(r.TTL.duration()))
-	}
-	if r.IfVersion != nil {
-		options = append(options, annulus.IfVersion(*r.IfVersion))
-	}
-	if r.IfAbsent {
-		options = append(options, annulus.IfAbsent())
-	}
+	options := r.putOptions()
 	if r.Lock != "" {
 		return d.locks.get(r.Lock).Put(ctx, r.Key, []byte(r.Value), options...)
 	}

@@ -3,6 +3,8 @@ package main
 import (
 	"sync"
 	"time"
+
+	annulus "annulus.dev/client"
 )
 
 // request has the fields of all operations.
@@ -28,6 +30,7 @@ type request struct {
 	By        int64         `json:"by"`
 	If        []entry       `json:"if"`
 	Then      []entry       `json:"then"`
+	Items     []request     `json:"items"`
 
 	Name    string       `json:"name"`
 	Wait    milliseconds `json:"wait_ms"`
@@ -39,6 +42,20 @@ type request struct {
 
 	Case     string `json:"case"`
 	Endpoint string `json:"endpoint"`
+}
+
+func (r *request) putOptions() []annulus.PutOption {
+	var options []annulus.PutOption
+	if r.TTL != nil {
+		options = append(options, annulus.TTL(r.TTL.duration()))
+	}
+	if r.IfVersion != nil {
+		options = append(options, annulus.IfVersion(*r.IfVersion))
+	}
+	if r.IfAbsent {
+		options = append(options, annulus.IfAbsent())
+	}
+	return options
 }
 
 // entry is a condition or a put of a transaction.

@@ -1,0 +1,189 @@
+package annulus
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+const (
+	// minRunning is the number of running items at the start of a batch, and with a store that has no batches.
+	minRunning = 32
+	maxRunning = 8 * maxBatchItems
+	// maxRunningBytes limits the keys and values of the running items, if there are more than minRunning.
+	maxRunningBytes = 1 << 20
+	// slowItem is the duration from which an item lowers the number of running ones. They would otherwise time out in a queue.
+	slowItem = 500 * time.Millisecond
+)
+
+// BatchItem is a get, a put or a delete for [Client.Batch]. Create it with [BatchGet], [BatchPut] or [BatchDelete].
+type BatchItem struct {
+	verb, key     string
+	value         []byte
+	putOptions    []PutOption
+	deleteOptions []DeleteOption
+}
+
+// BatchGet reads a key, like [Client.Get].
+func BatchGet(key string) BatchItem { return BatchItem{verb: "get", key: key} }
+
+// BatchPut writes a value, like [Client.Put]. The value must not change until the batch has returned.
+func BatchPut(key string, value []byte, options ...PutOption) BatchItem {
+	return BatchItem{verb: "put", key: key, value: value, putOptions: options}
+}
+
+// BatchDelete deletes a key, like [Client.Delete].
+func BatchDelete(key string, options ...DeleteOption) BatchItem {
+	return BatchItem{verb: "delete", key: key, deleteOptions: options}
+}
+
+// BatchResult is the result of one [BatchItem].
+type BatchResult struct {
+	// Item always has the key. After a put, it also has the new version. After a get, it has all fields.
+	Item
+	// Deleted is whether a deleted key existed.
+	Deleted bool
+	// Err is the error that the single call would return, such as [ErrKeyNotFound] for a get.
+	Err error
+}
+
+// Batch runs any number of independent gets, puts and deletes, and returns their results in the same order. The items share requests if the
+// store supports that. A batch is not atomic, and its items run in any order. For an atomic change, use [Client.Transaction].
+//
+// Each item has its own retries and its own timeout. If all items have failed for the duration of the timeout because the store is
+// unavailable, the remaining ones are not sent, and fail with [ErrUnavailable].
+func (w *writes) Batch(ctx context.Context, items []BatchItem) []BatchResult {
+	run := &batchRun{store: w, ctx: ctx, items: items, results: make([]BatchResult, len(items))}
+	run.session, run.window, run.responded = w.sender.session.enter(), minRunning, awake()
+	if len(items) > minRunning {
+		w.sender.findMembers()
+	}
+	run.mutex.Lock()
+	run.startWorkers()
+	run.mutex.Unlock()
+	run.workers.Wait()
+	for index := run.next; index < len(items); index++ {
+		run.results[index] = BatchResult{Item: Item{Key: items[index].key}, Err: run.unsent(&items[index])}
+	}
+	return run.results
+}
+
+// batchRun is one call of [Client.Batch]. Each running item has a goroutine, which then takes the next item.
+type batchRun struct {
+	store        *writes
+	ctx, session context.Context
+	items        []BatchItem
+	results      []BatchResult
+	workers      sync.WaitGroup
+
+	mutex sync.Mutex
+	// next is the index of the first item that has not started.
+	next                  int
+	running, runningBytes int
+	// window is the current limit on the running items. It follows the speed of the store.
+	window int
+	// responded is the last time at which an item has ended with a definite result, by the clock of awake.
+	responded     time.Duration
+	isUnavailable bool
+}
+
+// take starts the next item, if the limits allow that. It needs the mutex.
+func (r *batchRun) take() (index int, isTaken bool) {
+	isFull := r.running >= minRunning && (r.running >= r.window || r.runningBytes >= maxRunningBytes)
+	if isFull || r.next == len(r.items) || r.isUnavailable || r.session.Err() != nil {
+		return 0, false
+	}
+	r.running, r.runningBytes, r.next = r.running+1, r.runningBytes+r.items[r.next].bytes(), r.next+1
+	return r.next - 1, true
+}
+
+// startWorkers needs the mutex.
+func (r *batchRun) startWorkers() {
+	for index, isTaken := r.take(); isTaken; index, isTaken = r.take() {
+		r.workers.Add(1)
+		go r.work(index)
+	}
+}
+
+func (r *batchRun) work(index int) {
+	defer r.workers.Done()
+	for isTaken := true; isTaken; {
+		began := awake()
+		r.items[index].run(r.ctx, r.store, &r.results[index])
+		limit := r.store.sender.runningLimit()
+		r.mutex.Lock()
+		r.finish(index, began, limit)
+		index, isTaken = r.take()
+		r.startWorkers()
+		r.mutex.Unlock()
+	}
+}
+
+// finish adapts the limits to the result of an item. It needs the mutex.
+func (r *batchRun) finish(index int, began time.Duration, limit int) {
+	result, ended := &r.results[index], awake()
+	r.running, r.runningBytes = r.running-1, r.runningBytes-r.items[index].bytes()
+	hasFailed := errors.Is(result.Err, ErrUnavailable) || errors.Is(result.Err, ErrOutcomeUnknown)
+	if !hasFailed {
+		r.responded = max(r.responded, ended)
+	}
+	r.isUnavailable = hasFailed && ended-r.responded >= r.store.sender.timeout
+	change := 1
+	if hasFailed || ended-began >= slowItem || len(result.Value) > maxCombinedBytes {
+		change = -2
+	}
+	r.window = min(max(r.window+change, minRunning), limit)
+}
+
+// unsent returns the error of an item that has not started.
+func (r *batchRun) unsent(item *BatchItem) error {
+	title := keyTitle(item.verb, item.key)
+	switch {
+	case r.session.Err() != nil:
+		return &Error{Operation: title, Kind: context.Canceled, Detail: errClientClosed.Error(), causes: []error{errClientClosed}}
+	case r.ctx.Err() != nil:
+		return interruption(r.ctx, title)
+	}
+	return &Error{Operation: title, Kind: ErrUnavailable, Detail: "not sent, because the earlier items of the batch have found no available store"}
+}
+
+// runningLimit returns the number of items that one batch may run at once.
+func (s *sender) runningLimit() int {
+	s.servers.mutex.Lock()
+	ring := s.servers.ring
+	s.servers.mutex.Unlock()
+	switch {
+	case ring == nil || !ring.hasBatches || s.combiner.wasRejected():
+		return minRunning
+	case ring.isRelayed:
+		// A sidecar counts each item toward its limit on requests.
+		return maxBatchItems
+	}
+	return maxRunning
+}
+
+// bytes returns the size that the item counts for. A value that needs its own request reaches the limit alone.
+func (i *BatchItem) bytes() int {
+	if len(i.value) > maxCombinedBytes {
+		return maxRunningBytes
+	}
+	return len(i.key) + len(i.value)
+}
+
+func (i *BatchItem) run(ctx context.Context, store *writes, result *BatchResult) {
+	result.Key = i.key
+	switch i.verb {
+	case "get":
+		var item *Item
+		if item, result.Err = store.sender.get(ctx, i.key, ""); result.Err == nil {
+			result.Item = *item
+		}
+	case "put":
+		result.Version, result.Err = store.Put(ctx, i.key, i.value, i.putOptions...)
+	case "delete":
+		result.Deleted, result.Err = store.Delete(ctx, i.key, i.deleteOptions...)
+	default:
+		result.Err = invalid("batch", "the item is empty; create it with BatchGet, BatchPut or BatchDelete")
+	}
+}
