@@ -9,6 +9,7 @@ tool (
 )
 
 require (
+	annulus.dev/client v0.0.0
 	annulus.dev/tests/etcd/servers v0.0.0
 	github.com/gogo/protobuf v1.3.2
 	github.com/gorilla/websocket v1.5.4-0.20240701034025-d67f41855da4
@@ -90,5 +91,7 @@ require (
 	sigs.k8s.io/json v0.0.0-20211020170558-c049b76a60c6 // indirect
 	sigs.k8s.io/yaml v1.4.0 // indirect
 )
+
+replace annulus.dev/client => ../../node/clients/go
 
 replace annulus.dev/tests/etcd/servers => ./servers

@@ -29,12 +29,16 @@ func StartTested(settings ...string) (*Store, error) {
 	if etcd := os.Getenv("ANNULUS_TESTED_ETCD"); etcd != "" {
 		return StartEtcd(etcd)
 	}
+	return startThree(4, append([]string{"ANNULUS_LANES=1"}, settings...))
+}
+
+func startThree(partitions int, settings []string) (*Store, error) {
 	if !filepath.IsAbs(os.Getenv("ANNULUS_BIN")) {
 		return nil, errors.New("set ANNULUS_BIN to the absolute path of the program `annulus`")
 	}
 	return start(9, func(store *Store, addresses []string) error {
 		store.settings = settings
-		return store.startAnnulus(addresses)
+		return store.startAnnulus(addresses, partitions)
 	})
 }
 
@@ -134,7 +138,7 @@ func start(ports int, startMembers func(*Store, []string) error) (*Store, error)
 	return store, nil
 }
 
-func (s *Store) startAnnulus(addresses []string) error {
+func (s *Store) startAnnulus(addresses []string, partitions int) error {
 	var members []map[string]any
 	for index := range 3 {
 		member, err := s.startNode(addresses[3*index:])
@@ -143,7 +147,7 @@ func (s *Store) startAnnulus(addresses []string) error {
 		}
 		members = append(members, member)
 	}
-	body := map[string]any{"cluster": "7c0e5a52-3d1b-4f6e-9a44-5b2f8c9d1e07", "partitions": 4, "replication_factor": 3, "members": members}
+	body := map[string]any{"cluster": "7c0e5a52-3d1b-4f6e-9a44-5b2f8c9d1e07", "partitions": partitions, "replication_factor": 3, "members": members}
 	return Until(func() error { return send("POST", addresses[1]+"/admin/v1/bootstrap", body, nil) })
 }
 
@@ -151,7 +155,7 @@ func (s *Store) startAnnulus(addresses []string) error {
 func (s *Store) startNode(own []string) (map[string]any, error) {
 	name := fmt.Sprint("node-", len(s.Members)+1)
 	environment := append([]string{
-		"ANNULUS_NAME=" + name, "ANNULUS_DATA=" + filepath.Join(s.folder, name), "ANNULUS_LANES=1",
+		"ANNULUS_NAME=" + name, "ANNULUS_DATA=" + filepath.Join(s.folder, name),
 		"ANNULUS_CLIENT_LISTEN=" + own[0], "ANNULUS_ADMIN_LISTEN=" + own[1], "ANNULUS_PEER_LISTEN=" + own[2],
 	}, s.settings...)
 	if err := s.add(name, own[0], []string{os.Getenv("ANNULUS_BIN"), "node"}, environment); err != nil {
