@@ -2,9 +2,12 @@ package kubernetes
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -54,11 +57,29 @@ type fixture struct {
 	compactions int64
 }
 
+// startStore starts a store, which requires TLS and a certificate if ANNULUS_TESTS_TLS is set.
+func startStore(t *testing.T) clientv3.Config {
+	if os.Getenv("ANNULUS_TESTS_TLS") == "" {
+		return clientv3.Config{Endpoints: servers.ForTest(t).Addresses(), Logger: zap.NewNop()}
+	}
+	folder := t.TempDir()
+	store, err := servers.StartSecured(folder)
+	require.NoError(t, err)
+	store.StopAfter(t)
+	certificate, err := tls.LoadX509KeyPair(folder+"/user-programs.crt", folder+"/user-programs.key")
+	require.NoError(t, err)
+	authority, err := os.ReadFile(folder + "/ca.crt")
+	require.NoError(t, err)
+	config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{certificate}}
+	require.True(t, config.RootCAs.AppendCertsFromPEM(authority))
+	return clientv3.Config{Endpoints: store.Addresses(), TLS: config, Logger: zap.NewNop()}
+}
+
 func newFixture(t *testing.T) *fixture {
 	scheme := runtime.NewScheme()
 	metav1.AddToGroupVersion(scheme, metav1.SchemeGroupVersion)
 	require.NoError(t, errors.Join(example.AddToScheme(scheme), examplev1.AddToScheme(scheme)))
-	client, err := etcdclient.New(clientv3.Config{Endpoints: servers.ForTest(t).Addresses(), Logger: zap.NewNop()})
+	client, err := etcdclient.New(startStore(t))
 	require.NoError(t, err)
 	t.Cleanup(func() { client.Close() })
 	f := &fixture{

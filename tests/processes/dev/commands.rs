@@ -43,6 +43,11 @@ async fn export_and_import_preserve_keys_and_ttls() {
     let restored: serde_json::Value = serde_json::from_str(&restored).expect("JSON");
     assert!(restored["ttl_ms"].as_u64().is_some_and(|ttl_ms| (1..3_600_000).contains(&ttl_ms)), "{restored}");
     assert!(shell.run("import copy --if-absent", 0).1.contains("skipped 2500 that already existed"));
+
+    let repeated: String = (0..300).map(|number| format!("{{\"key\":\"same\",\"value\":\"{number}\"}}\n")).collect();
+    fs::write(folder.path().join("keys"), lines + &repeated).expect("a file");
+    shell.run("import keys", 0);
+    assert_eq!(shell.run("get same", 0).0, "299", "the last line of a key wins");
 }
 
 #[tokio::test]

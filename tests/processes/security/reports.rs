@@ -86,3 +86,30 @@ async fn a_subject_at_its_limit_still_reads_and_deletes_and_others_are_not_limit
         bob.expect(201, &format!("PUT /v1/kv/berry/{number}"), "").await;
     }
 }
+
+#[tokio::test]
+async fn each_item_of_a_batch_counts_for_rights_quotas_limits_and_the_audit() {
+    let limits = json!({
+        "alice": {"subjects": [{"user": "alice"}], "requests_per_second": 2},
+        "bob": {"quotas": [{"keys": "berry/full/", "max_keys": 0}]},
+    });
+    let secured = with_teams(json!({"audit": {"keys": ["berry/"]}, "limits": limits})).await;
+    let statuses = async |user: &str, items: Value| {
+        let response = secured.user(0, user).await.expect(200, "POST /v1/batch", json!({ "items": items })).await;
+        let mut results =
+            Vec::from_iter(response.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
+        results.sort_by_key(|result| result["index"].as_u64());
+        Vec::from_iter(results.iter().map(|result| result["status"].as_u64().unwrap()))
+    };
+    let put = |key: &str| json!({"put": {"key": key, "value": ""}});
+    let fenced = json!({"delete": {"key": "berry/key", "fence": "apple%2Flock=1"}});
+    let items =
+        json!([put("berry/key"), put("apple/key"), {"get": {"key": "apple/key"}}, fenced, put("berry/full/key")]);
+    let results = statuses("bob", items).await;
+    assert_eq!(results[..4], [201, 403, 403, 403]);
+    assert!(results[4] >= 400, "{results:?}");
+    assert!(secured.audited(r#""key":"berry/key""#).await.contains(r#""status":403"#));
+
+    let results = statuses("alice", json!(vec![put("apple/key"); 200])).await;
+    assert!(results.iter().filter(|status| **status == 429).count() > 150 && results[0] < 300, "{results:?}");
+}

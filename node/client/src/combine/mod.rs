@@ -110,6 +110,7 @@ impl Combiner {
         if state.rejected_at.contains_key(to) {
             return None;
         }
+        state.queues.retain(|queue| queue.flight.items.iter().any(|(_, waiter)| !waiter.is_closed()));
         let fits = |Queue { is_read: reads, flight, .. }: &Queue| {
             *reads == is_read && flight.to == *to && flight.cluster == *cluster && flight.agent.as_ref() == agent
         };

@@ -1,6 +1,7 @@
 //! Integration tests of the client against scripted nodes.
 
 mod admin;
+mod batches;
 mod calls;
 #[path = "../fake/mod.rs"]
 mod fake;

@@ -2,6 +2,7 @@
 
 mod admin;
 mod admission;
+mod batches;
 mod connections;
 mod etcd;
 mod evict;
