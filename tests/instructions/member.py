@@ -9,7 +9,8 @@ import subprocess
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,8 @@ VALUE = "v" * 256
 OPERATIONS = 8 * KEYS
 # At a lower rate than 500 per second, each request is a sample for `top`. So their share does not depend on the machine.
 SECONDS_PER_REQUEST = 1 / 400
+PERIODS = 3
+IDLE_SECONDS = 1
 PATIENCE_SECONDS = 120
 # No checkpoint starts, ticks are rare, and no request counts as slow.
 SETTINGS = {"LANES": "1", "ELECTION_TIMEOUT": "10s", "OVERLAY_MAX_AGE": "1d", "SLOW_REQUEST_THRESHOLD": "1m"}
@@ -37,7 +40,7 @@ class Client:
         self._connection.request(method, path, text and text.encode(), {**self._headers, **(headers or {})})
         response = self._connection.getresponse()
         content = response.read()
-        if response.status >= 300 or b'"problem"' in content:
+        if response.status >= 300 or b'"problem":{' in content:
             raise ConnectionError(f"{method} {path}: {response.status} {content[:500]!r}")
         time.sleep(SECONDS_PER_REQUEST)
         return content
@@ -98,6 +101,12 @@ def key_of(number: int) -> str:
     return f"bench-{number % KEYS:06}"
 
 
+@dataclass(frozen=True)
+class Period:
+    profile: Path
+    seconds: float
+
+
 class Member:
     """A store of one member and one partition."""
 
@@ -105,6 +114,7 @@ class Member:
         self._program, self._folder = program, folder
         self._client_address, self._admin_address, _ = self._addresses = addresses
         self._certificates, self._profile, self._dumps = folder / "certs", folder / "member", 0
+        self._dumped_at = time.monotonic()
         self._process: subprocess.Popen[bytes]
 
     def _run(self, *arguments: str, text: str = "") -> None:
@@ -131,13 +141,15 @@ class Member:
                 process.kill()
 
     def _until(self, action: Callable[[], Any]) -> Any:
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline, failure = time.monotonic() + PATIENCE_SECONDS, ""
         while self._process.poll() is None and time.monotonic() < deadline:
-            with suppress(OSError):
+            try:
                 return action()
+            except OSError as error:
+                failure = str(error)
             time.sleep(0.2)
         logs = "".join((self._folder / name).read_text()[-2000:] for name in ("log", "member.log"))
-        raise RuntimeError(f"the member has not started:\n{logs}")
+        raise RuntimeError(f"the member has not started: {failure}\n{logs}")
 
     def _bootstrap(self) -> None:
         def admin() -> Client:
@@ -164,20 +176,32 @@ class Member:
         headers = {"Authorization": f"Bearer {token.read_text().strip()}"}
         return lambda: Client(http.client.HTTPSConnection(self._client_address, timeout=PATIENCE_SECONDS, context=context), headers)
 
+    def _period(self, action: Callable[[], None]) -> Period:
+        """Counts from the end of the last period to the end of the action."""
+        action()
+        callgrind.control(self._process.pid, "dump")
+        start, self._dumped_at = self._dumped_at, time.monotonic()
+        self._dumps += 1
+        return Period(self._profile.with_suffix(f".{self._dumps}"), self._dumped_at - start)
+
     def count(self, client: Client, load: Load) -> tuple[callgrind.Counts, Path]:
-        """Returns the cheaper of two periods, because a timer of the member can add work to one. Also returns its profile."""
-        for number in range(2 * KEYS):
-            load(client, key_of(number))
-        periods = []
-        for _ in range(2):
-            callgrind.control(self._process.pid, "zero")
-            for number in range(OPERATIONS):
+        """Returns the median period and its profile. The counts omit what the member's timers do in the same time without a load."""
+
+        def work(operations: int = OPERATIONS) -> None:
+            for number in range(operations):
                 load(client, key_of(number))
-            callgrind.control(self._process.pid, "dump")
-            self._dumps += 1
-            profile = self._profile.with_suffix(f".{self._dumps}")
-            periods.append((callgrind.read(profile, OPERATIONS), profile))
-        return min(periods, key=lambda period: period[0].instructions)
+
+        def rest() -> None:
+            time.sleep(IDLE_SECONDS)
+
+        self._period(lambda: work(2 * KEYS))
+        periods = [self._period(action) for action in (rest, *(work, rest) * PERIODS)]
+        totals = [callgrind.read(period.profile, OPERATIONS) for period in periods]
+        results = []
+        for loaded in range(1, len(periods), 2):
+            share = periods[loaded].seconds / (periods[loaded - 1].seconds + periods[loaded + 1].seconds)
+            results.append((totals[loaded].without(totals[loaded - 1], share).without(totals[loaded + 1], share), periods[loaded].profile))
+        return sorted(results, key=lambda result: result[0].instructions)[PERIODS // 2]
 
 
 def count(
