@@ -134,44 +134,32 @@ impl Operation {
     }
 }
 
-impl Client {
-    /// Runs any number of [operations](crate::batch), and returns their results in the same order.
-    ///
-    /// The timeout applies to each operation. If all operations of that much time have failed because the store is unavailable, the
-    /// remaining ones are not sent, and fail with [`Error::Unavailable`].
-    pub async fn batch(&self, operations: impl IntoIterator<Item = Operation>) -> Vec<Result<Outcome>> {
-        let (mut waiting, mut pipeline) = (Vec::from_iter(operations).into_iter(), self.pipeline());
-        let reason = "not sent, because the earlier operations of the batch have found no available store".to_owned();
-        let mut results = vec![None; waiting.len()];
-        let (mut responded_at, mut is_available) = (Instant::now(), true);
-        loop {
-            while let Some(operation) = (is_available && pipeline.has_room()).then(|| waiting.next()).flatten() {
-                pipeline.push(operation);
-            }
-            let Some((index, result)) = pipeline.next().await else { break };
-            if !matches!(result, Err(Error::Unavailable { .. } | Error::OutcomeUnknown { .. })) {
-                responded_at = Instant::now();
-            }
-            is_available = responded_at.elapsed() < self.deadline();
-            results[index] = Some(result);
+pub(crate) async fn run_all(client: &Client, operations: Vec<Operation>) -> Vec<Result<Outcome>> {
+    let (mut waiting, mut pipeline) = (operations.into_iter(), Pipeline::new(client));
+    let reason = "not sent, because the earlier operations of the batch have found no available store".to_owned();
+    let mut results = vec![None; waiting.len()];
+    let (mut responded_at, mut is_available) = (Instant::now(), true);
+    loop {
+        while let Some(operation) = (is_available && pipeline.has_room()).then(|| waiting.next()).flatten() {
+            pipeline.push(operation);
         }
-        let unsent = Error::Unavailable { reason, overloaded: false, attempts: 0 };
-        results.into_iter().map(|result| result.unwrap_or_else(|| Err(unsent.clone()))).collect()
-    }
-
-    /// Returns an empty pipeline, for operations that don't fit into memory together.
-    pub fn pipeline(&self) -> Pipeline {
-        Pipeline {
-            client: self.clone(),
-            running: FuturesUnordered::new(),
-            running_bytes: 0,
-            window: MIN_RUNNING,
-            pushed: 0,
+        let Some((index, result)) = pipeline.next().await else { break };
+        if !matches!(result, Err(Error::Unavailable { .. } | Error::OutcomeUnknown { .. })) {
+            responded_at = Instant::now();
         }
+        is_available = responded_at.elapsed() < client.deadline();
+        results[index] = Some(result);
     }
+    let unsent = Error::Unavailable { reason, overloaded: false, attempts: 0 };
+    results.into_iter().map(|result| result.unwrap_or_else(|| Err(unsent.clone()))).collect()
 }
 
 impl Pipeline {
+    pub(crate) fn new(client: &Client) -> Self {
+        let client = client.clone();
+        Self { client, running: FuturesUnordered::new(), running_bytes: 0, window: MIN_RUNNING, pushed: 0 }
+    }
+
     /// Whether the store can probably take another operation. The limit follows its speed.
     pub fn has_room(&self) -> bool {
         let count = self.running.len();

@@ -1,4 +1,4 @@
-//! Non-atomic bulk operations: setting TTLs and deleting by prefix.
+//! Non-atomic bulk operations: batches, setting TTLs and deleting by prefix.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_encode;
 
+use crate::batch::{self, Operation, Outcome, Pipeline};
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Error, Result};
@@ -34,6 +35,19 @@ pub struct Touched {
 }
 
 impl Client {
+    /// Runs any number of [operations](crate::batch), and returns their results in the same order.
+    ///
+    /// The timeout applies to each operation. If all operations of that much time have failed because the store is unavailable, the
+    /// remaining ones are not sent, and fail with [`Error::Unavailable`].
+    pub async fn batch(&self, operations: impl IntoIterator<Item = Operation>) -> Vec<Result<Outcome>> {
+        batch::run_all(self, Vec::from_iter(operations)).await
+    }
+
+    /// Returns an empty pipeline, for operations that don't fit into memory together.
+    pub fn pipeline(&self) -> Pipeline {
+        Pipeline::new(self)
+    }
+
     /// Sets the TTL of keys without changing their values or versions. A `ttl` of `None` removes the expiry. The result
     /// has `None` for each key that does not exist. Each key is updated independently.
     ///

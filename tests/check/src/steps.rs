@@ -27,7 +27,8 @@ impl Step {
     /// Whether the step requires the project to compile.
     pub(crate) fn compiles(&self) -> bool {
         let is_cargo = self.command.starts_with("cargo ") && !matches!(self.needs, [Tool::Rustfmt | Tool::Deny]);
-        is_cargo || self.kind == Kind::Client
+        let counts_instructions = matches!(self.needs, [.., Tool::Valgrind]);
+        is_cargo || counts_instructions || self.kind == Kind::Client
     }
 
     /// The test program that the step needs, which is built before the lanes start.

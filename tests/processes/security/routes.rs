@@ -28,7 +28,11 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
             ("moment", "/v1/kv?prefix=a&moment=0000000000000001", Value::Null),
         ],
         Route::List => one("/v1/kv?prefix=a", Value::Null),
-        Route::Batch => one(path, json!({"items": [{"get": {"key": "a"}}]})),
+        Route::Batch => vec![
+            ("get", path, json!({"items": [{"get": {"key": "a"}}]})),
+            ("put", path, json!({"items": [{"put": {"key": "a", "value": ""}}]})),
+            ("delete", path, json!({"items": [{"delete": {"key": "a"}}]})),
+        ],
         Route::Touch => {
             let [a, b] = ["a", "b"].map(|key| json!({"key": key, "ttl_ms": null}));
             vec![("", path, json!({"keys": [a]})), ("a and b", path, json!({"keys": [a, b]}))]
@@ -134,6 +138,7 @@ async fn decision(secured: &Secured, address: &str, caller: &str, head: &str, bo
         401 => "401",
         403 => "403",
         200 if head.contains("renewals") && response.json()["locks"][0]["problem"]["status"] == 403 => "403",
+        200 if head.contains("/v1/batch") && response.json()["status"] == 403 => "403",
         400 if head.starts_with("HEAD") && tls.is_none() => "tls",
         400 if problem(&response) == "tls-required" => "tls",
         400 | 500.. if head.contains(" /v1/") => panic!("{head}: {}", response.text()),

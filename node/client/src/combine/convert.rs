@@ -17,6 +17,8 @@ use percent_encoding::percent_decode_str;
 use crate::request::json;
 use crate::transport::{Message, Reply};
 
+/// A larger value travels alone, so that it delays no other call.
+pub(crate) const MAX_VALUE_BYTES: usize = 16 * 1024;
 /// Headers that a batch has itself, or that a member ignores.
 const SHARED_HEADERS: [HeaderName; 5] = [CONTENT_TYPE, USER_AGENT, ACCEPT, ACCEPT_ENCODING, ACCEPT_LANGUAGE];
 
@@ -42,7 +44,8 @@ pub(super) fn item_of(message: &Message, cluster: &HeaderValue) -> Option<BatchI
         }?;
     }
     for (name, value) in &message.headers {
-        if !SHARED_HEADERS.contains(name) && !(name == CLUSTER && value == cluster) {
+        let is_shared = SHARED_HEADERS.contains(name) || (name == CLUSTER && value == cluster);
+        if !is_shared {
             (message.method != Method::GET).then(|| add_header(&mut write, name, value.to_str().ok()?))??;
         }
     }
@@ -51,7 +54,7 @@ pub(super) fn item_of(message: &Message, cluster: &HeaderValue) -> Option<BatchI
     }
     match message.method {
         Method::GET => {
-            let (max_value_bytes, timeout_ms) = (Some(super::MAX_VALUE_BYTES), write.timeout_ms);
+            let (max_value_bytes, timeout_ms) = (Some(MAX_VALUE_BYTES), write.timeout_ms);
             Some(BatchItem::Get(BatchGet { key, key_base64, consistency, max_value_bytes, timeout_ms }))
         }
         Method::PUT => {

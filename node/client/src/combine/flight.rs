@@ -18,7 +18,7 @@ use crate::request::json;
 use crate::transport::{Reply, Transport, post};
 
 /// Limit on a line, and on the body of an error. It fits the largest value of a combined get in any encoding.
-const MAX_LINE_BYTES: usize = 8 * super::MAX_VALUE_BYTES;
+const MAX_LINE_BYTES: usize = 8 * convert::MAX_VALUE_BYTES;
 
 /// The attempts of one batch.
 #[derive(Debug)]

@@ -31,12 +31,11 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
+pub(crate) use self::convert::MAX_VALUE_BYTES;
 use self::flight::{Flight, Outcome};
 use crate::connection::Failure;
 use crate::transport::{Message, Reply, Transport};
 
-/// A larger value travels alone, so that it delays no other call.
-pub(crate) const MAX_VALUE_BYTES: usize = 16 * 1024;
 /// A batch with this size gets no further items.
 const FULL_BYTES: usize = 256 * 1024;
 /// Time for which an address that has rejected a batch gets single requests.

@@ -4,28 +4,23 @@ use serde_json::json;
 
 use super::*;
 
-impl Server {
-    /// Returns the results in the order of their items.
-    async fn batch(&self, items: Value) -> Vec<Value> {
-        let response = self.call("POST /v1/batch", &[], json!({ "items": items }).to_string().as_bytes()).await;
-        assert_eq!(
-            (response.status, response.header("content-type")),
-            (200, Some("application/x-ndjson")),
-            "{response:?}"
-        );
-        let lines = str::from_utf8(&response.body).unwrap().lines();
-        let mut results: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
-        results.sort_by_key(|result| result["index"].as_u64());
-        results
-    }
+/// Returns the results in the order of their items.
+async fn batch(server: &Server, items: Value) -> Vec<Value> {
+    let response = server.call("POST /v1/batch", &[], json!({ "items": items }).to_string().as_bytes()).await;
+    assert_eq!((response.status, response.header("content-type")), (200, Some("application/x-ndjson")), "{response:?}");
+    let lines = str::from_utf8(&response.body).unwrap().lines();
+    let mut results: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
+    results.sort_by_key(|result| result["index"].as_u64());
+    results
 }
 
 #[test]
 fn each_item_gets_the_response_of_a_single_request() {
     client_port(async |server| {
         let (text, _, _) = (server.fake.put("text", "ü\n"), server.fake.put("zero", "\0"), server.fake.put("old", ""));
-        let results = server
-            .batch(json!([
+        let results = batch(
+            &server,
+            json!([
                 {"get": {"key": "text"}},
                 {"get": {"key_base64": "emVybw=="}},
                 {"get": {"key": "text", "max_value_bytes": 2}},
@@ -33,8 +28,9 @@ fn each_item_gets_the_response_of_a_single_request() {
                 {"delete": {"key": "old", "if_exists": true}},
                 {"put": {"key": "text", "value": "v", "if_exists": false}},
                 {"get": {"key": "absent"}},
-            ]))
-            .await;
+            ]),
+        )
+        .await;
         let expected = json!([
             {"index": 0, "status": 200, "version": text, "value": "ü\n"},
             {"index": 1, "status": 200, "version": text + 1, "value_base64": "AA=="},
@@ -54,7 +50,7 @@ fn the_retry_of_an_item_as_a_single_request_is_the_same_write() {
         server.fake.set_level(3);
         let put = json!({"key": "a", "value": "v", "ttl_ms": 30_000, "if_version": 5, "idempotency_key": "k",
             "idempotency_age_ms": 2000, "timeout_ms": 900});
-        server.batch(json!([{ "put": put }])).await;
+        batch(&server, json!([{ "put": put }])).await;
         let headers = ["If-Match: \"5\"", "Idempotency-Key: k", "Idempotency-Age: 2s"];
         server.call("PUT /v1/kv/a?ttl=30s&timeout=900ms", &headers, b"v").await;
         let submitted = server.fake.submitted.borrow();
@@ -68,7 +64,7 @@ fn failures_of_partitions_concern_only_their_items() {
         server.fake.script(Reply::Refused(Refusal::Busy));
         server.fake.script(Reply::OutcomeUnknown(UnknownCause::LeaderLost));
         server.fake.other_leader.set(Some(member(2)));
-        let results = server.batch(json!(vec![json!({"put": {"key": "a", "value": ""}}); 3])).await;
+        let results = batch(&server, json!(vec![json!({"put": {"key": "a", "value": ""}}); 3])).await;
         assert_eq!(Vec::from_iter(results.iter().map(|result| &result["status"])), [429, 504, 201]);
         assert_eq!(
             (&results[0]["retry_after_ms"], &results[2]["leader"]),
@@ -96,7 +92,7 @@ fn an_invalid_item_fails_alone() {
             (json!({"delete": {"key": "a", "fence": "job"}}), "invalid-header"),
             (json!({"delete": {"key": "a", "fence": "job=1"}}), "stale-token"),
         ] {
-            let results = server.batch(json!([item, {"put": {"key": "b", "value": ""}}])).await;
+            let results = batch(&server, json!([item, {"put": {"key": "b", "value": ""}}])).await;
             assert_eq!(results[0]["problem"]["type"], format!("{}{slug}", annulus_api::problem::TYPE_PREFIX));
             assert!(results[1]["version"].is_u64(), "{results:?}");
         }
@@ -130,7 +126,7 @@ fn a_malformed_batch_changes_nothing() {
 fn values_that_together_exceed_the_memory_are_all_returned() {
     with_limits(Port::Client, Limits { max_bytes_in_flight: 2 << 20, ..Limits::default() }, async |server| {
         server.fake.put("a", vec![b'v'; 100_000]);
-        let results = server.batch(json!(vec![json!({"get": {"key": "a"}}); 60])).await;
+        let results = batch(&server, json!(vec![json!({"get": {"key": "a"}}); 60])).await;
         assert_eq!(results.iter().filter(|result| result["status"] == 200).count(), 60);
     });
 }

@@ -218,7 +218,7 @@ impl Transactions {
     /// Collects the steps of a request. Returns the numbers of the requests that their transactions block.
     pub fn queue_steps(&mut self, records: &Records, caller: Caller, steps: Vec<txn::FinishStep>) -> Vec<u64> {
         let mut resources = Vec::new();
-        if let Some(partition) = records.partition().filter(|_| self.blocked.len() > 0) {
+        if let Some(partition) = records.partition().filter(|_| !self.blocked.is_empty()) {
             resources.extend(steps.iter().flat_map(|step| partition.resources_of(step.id())).cloned());
         }
         self.finish_queue.push(caller, steps);
