@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! - A slow item delays a result of another item by at most [`GATHER`].
+//! - A slow item delays a result of another item by at most `GATHER`.
 //! - Running items are polled even if the client reads nothing, so no reply waits outside the memory quota.
 //! - No further item starts while a full part is unsent.
 
