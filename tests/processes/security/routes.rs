@@ -28,11 +28,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
             ("moment", "/v1/kv?prefix=a&moment=0000000000000001", Value::Null),
         ],
         Route::List => one("/v1/kv?prefix=a", Value::Null),
-        Route::Batch => vec![
-            ("get", path, json!({"items": [{"get": {"key": "a"}}]})),
-            ("put", path, json!({"items": [{"put": {"key": "a", "value": ""}}]})),
-            ("delete", path, json!({"items": [{"delete": {"key": "a"}}]})),
-        ],
+        Route::Batch => batches(path),
         Route::Touch => {
             let [a, b] = ["a", "b"].map(|key| json!({"key": key, "ttl_ms": null}));
             vec![("", path, json!({"keys": [a]})), ("a and b", path, json!({"keys": [a, b]}))]
@@ -89,6 +85,14 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         | Route::AdminRecoveryStep => one(path, Value::Null),
         Route::Kept | Route::Unknown => unreachable!("members do not serve these"),
     }
+}
+
+fn batches(path: &'static str) -> Vec<(&'static str, &'static str, Value)> {
+    vec![
+        ("get", path, json!({"items": [{"get": {"key": "a"}}]})),
+        ("put", path, json!({"items": [{"put": {"key": "a", "value": ""}}]})),
+        ("delete", path, json!({"items": [{"delete": {"key": "a"}}]})),
+    ]
 }
 
 fn transactions(path: &'static str) -> Vec<(&'static str, &'static str, Value)> {
