@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints the instructions of each operation. Fails if one needs over 3 % more than instructions.txt records.
+"""Prints the instructions of each operation. Fails if the core needs over 3 % more than instructions.txt records.
 
 ANNULUS_REWRITE=1 records the current counts. docs/testing.md#instructions describes the method.
 """
@@ -77,7 +77,8 @@ def main() -> int:
             change = counts.instructions / recorded[name] - 1 if name in recorded else float("inf")
             misses = f"{counts.cache_misses:14.1f}" if arguments.caches else ""
             print(f"{name:32} {counted[name]:12,} {change:+8.1%} {counts.system_calls:13.1f}{misses}", flush=True)
-            if change > TOLERANCE:
+            # The count of a whole member depends on its share of the CPU.
+            if name.startswith("core-") and change > TOLERANCE:
                 grown.append(name)
             if arguments.profiles:
                 arguments.profiles.mkdir(parents=True, exist_ok=True)
