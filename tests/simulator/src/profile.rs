@@ -55,11 +55,13 @@ pub enum Profile {
     Recoveries,
     /// Members stay slow, and links stay cut. Only this profile checks the progress during its faults.
     SlowMembers,
+    /// The workload and the faults of `Watches`, with requests that arrive in batches.
+    Batches,
 }
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -86,5 +88,6 @@ impl Profile {
         Self::Restores,
         Self::Recoveries,
         Self::SlowMembers,
+        Self::Batches,
     ];
 }

@@ -78,7 +78,11 @@ impl Requester {
         self.attempts += 1;
         let (client, attempt, now) = (self.client, self.attempts, env.events.now());
         let RequestOptions { group, operation, hint, wait_ms, limit_us } = options;
-        let member = hint.unwrap_or_else(|| members_index(rng.pick(&world.map.members).id));
+        let batch_at = world.scenario.batch_us.map(|batch_us| (now + 1).next_multiple_of(batch_us));
+        let member = hint.unwrap_or_else(|| match batch_at {
+            Some(at) => members_index(Rng::new(at).pick(&world.map.members).id),
+            None => members_index(rng.pick(&world.map.members).id),
+        });
         let timeout_ms = u32::try_from(*rng.pick(&[100, 300, 1000]) + wait_ms).expect("in range");
         let forward = rng.chance(world.scenario.forward);
         let request = ClientRequest { client, attempt, group, timeout_ms, forward, operation: operation.clone() };
@@ -86,7 +90,8 @@ impl Requester {
         let timeout_us = limit_us.min(u64::from(timeout_ms) * 1000 + GRACE_US);
         env.events.after(timeout_us, Event::Client { client, what: ClientEvent::Timeout { attempt } });
         if let Delivery::Arrives(delays) = env.network.send_client(rng, &mut env.counters) {
-            env.events.after(delays[0], Event::Node { member, life: None, what: NodeEvent::Request(request) });
+            let delay = batch_at.map_or(delays[0], |at| at - now);
+            env.events.after(delay, Event::Node { member, life: None, what: NodeEvent::Request(request) });
         }
         Attempt { number: attempt, member, sent: now }
     }

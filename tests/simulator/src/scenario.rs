@@ -128,6 +128,8 @@ pub struct Scenario {
     pub clients: usize,
     /// Delay between two operations of a client.
     pub think_us: RangeInclusive<u64>,
+    /// If set, the requests of all clients are collected for this time, and reach one member together.
+    pub batch_us: Option<u64>,
     pub mix: Mix,
     /// Probability that a request may be forwarded, per mille.
     pub forward: u32,
@@ -209,6 +211,7 @@ impl Scenario {
             keys: *rng.pick(&[4, 8, 12]),
             clients: *rng.pick(&[3, 5, 8]),
             think_us: MILLI..=*rng.pick(&[10, 40, 150]) * MILLI,
+            batch_us: None,
             mix: Mix::draw(rng),
             forward: *rng.pick(&[0, 700, 1000]),
             idempotent: *rng.pick(&[0, 100, 300]),
@@ -308,6 +311,7 @@ impl Scenario {
             keys: 0,
             clients: 0,
             think_us: 0..=0,
+            batch_us: None,
             mix: Mix::default(),
             forward: 0,
             idempotent: 0,
@@ -364,7 +368,7 @@ impl Scenario {
 
     /// A third of the general runs have watches, because watches change the timing of followers.
     fn draw_watches(&mut self, profile: Profile, rng: &mut Rng) {
-        if profile == Profile::Watches
+        if matches!(profile, Profile::Watches | Profile::Batches)
             || profile == Profile::SlowMembers && rng.chance(300)
             || profile == Profile::General && self.faulty_us.is_multiple_of(3)
         {
@@ -469,6 +473,7 @@ impl Scenario {
             Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.tune_disks(profile),
             Profile::Locks => self.tune_locks(rng),
             Profile::Watches => self.tune_watches(rng),
+            Profile::Batches => self.tune_batches(rng),
             Profile::Moments | Profile::Damage => self.tune_moments(rng),
             Profile::Keyspaces | Profile::DamagedKeyspaces | Profile::Restores => self.tune_keyspaces(profile, rng),
             Profile::Recoveries => self.tune_recoveries(rng),
@@ -532,6 +537,12 @@ impl Scenario {
         self.think_us = MILLI..=30 * MILLI;
         self.mix.delete += 15;
         self.faults.push((3, Kind::SlowDisk));
+    }
+
+    fn tune_batches(&mut self, rng: &mut Rng) {
+        self.tune_watches(rng);
+        (self.clients, self.idempotent, self.older_releases) = (8, 500, 0);
+        self.batch_us = Some(40 * MILLI);
     }
 
     /// Enables all faults, with gaps in which all partitions have a leader.

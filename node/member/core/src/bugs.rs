@@ -148,6 +148,8 @@ pub enum Bug {
     UnknownOutcomeForgotten,
     /// A partition does not find the outcomes that share a record.
     BatchedOutcomeIgnored,
+    /// Two writes of one key share an entry, and so a version.
+    KeyTwiceInEntry,
     /// A leader serves the gets of a keyspace after its lease has ended.
     KeyspaceReadWithoutLease,
     /// A keyspace acknowledges the renewal of a lease, but keeps its deadline.
@@ -193,7 +195,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 72] = [
+pub const ALL: [(&str, Bug); 73] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -245,6 +247,7 @@ pub const ALL: [(&str, Bug); 72] = [
     ("append-waits-for-commit", Bug::AppendWaitsForCommit),
     ("unknown-outcome-forgotten", Bug::UnknownOutcomeForgotten),
     ("batched-outcome-ignored", Bug::BatchedOutcomeIgnored),
+    ("key-twice-in-entry", Bug::KeyTwiceInEntry),
     ("keyspace-read-without-lease", Bug::KeyspaceReadWithoutLease),
     ("keep-alive-ignored", Bug::KeepAliveIgnored),
     ("unfinished-revision-visible", Bug::UnfinishedRevisionVisible),

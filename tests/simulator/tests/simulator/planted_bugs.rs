@@ -282,6 +282,11 @@ fn an_outcome_that_is_not_found_in_its_batch_is_caught() {
 }
 
 #[test]
+fn two_writes_of_a_key_in_one_entry_are_caught() {
+    is_caught(Bug::KeyTwiceInEntry, Profile::Batches);
+}
+
+#[test]
 fn a_format_level_that_rises_too_early_is_caught() {
     is_caught(Bug::LevelRisesTooEarly, Profile::Releases);
 }

@@ -3,7 +3,7 @@
 //! # Delayed writes
 //!
 //! Some records change with almost every entry, and are therefore written to the state only when it needs them: the
-//! meta record, the records of open transactions and of keyspaces, and the newest batch of outcomes. An idle replica also writes them.
+//! meta record, the records of open transactions and of keyspaces, and the newest batches of outcomes. An idle replica also writes them.
 //! Under load, most transactions end before either happens, and their open record is never written.
 //!
 //! # Invariants

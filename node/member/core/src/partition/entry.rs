@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::codec::{Codec, Except, Omitted, Present, Reader, Result, Writer, encodings};
 use crate::group::Configure;
 use crate::partition::codec::WriteWith;
-use crate::partition::command::{Change, Write};
+use crate::partition::command::Write;
 use crate::partition::fence::Fence;
 use crate::partition::{check, keyspace, lock, moment, restore, txn};
 
@@ -31,7 +31,7 @@ pub enum Rules {
     Third,
     /// Rules from format level 13 on: the quota of a keyspace does not count the values that a transaction replaces.
     Fourth,
-    /// Rules from format level 16 on: a keyspace that compacts itself records the deleted keys.
+    /// Rules from format level 16 on: a keyspace that compacts itself records the deleted keys, and writes share entries and the records of their outcomes.
     Fifth,
 }
 
@@ -73,17 +73,34 @@ pub enum Command {
     Keyspace(keyspace::Name, keyspace::Command),
     /// Apply a command that [can take steps](Command::can_take_steps), and then finish transactions. Requires format level 11.
     WithSteps(Box<Command>, Vec<txn::FinishStep>),
+    /// Apply independent writes of different keys, in this order. Requires format level 16.
+    Writes(Vec<Write>),
 }
 
 impl Command {
     /// Whether finish steps can share the entry of this command.
     pub fn can_take_steps(&self) -> bool {
-        matches!(self, Self::Write(_) | Self::Lock(_) | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)))
+        matches!(
+            self,
+            Self::Write(_)
+                | Self::Writes(_)
+                | Self::Lock(_)
+                | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_))
+        )
     }
 
     /// Returns the command without the finish steps that share its entry.
     pub fn without_steps(&self) -> &Self {
         if let Self::WithSteps(command, _) = self { command } else { self }
+    }
+
+    /// Returns its puts and deletes of single keys.
+    pub fn writes(&self) -> &[Write] {
+        match self.without_steps() {
+            Self::Write(write) => std::slice::from_ref(write),
+            Self::Writes(writes) => writes,
+            _ => &[],
+        }
     }
 
     /// Whether the command can read many records that it does not name.
@@ -100,16 +117,16 @@ impl Command {
     /// Whether it can be applied while some records are only in memory. Other commands are rare, and those of a check read all records.
     pub(crate) fn allows_delayed_writes(&self) -> bool {
         let command = self.without_steps();
-        matches!(command, Self::Write(_) | Self::Lock(_) | Self::Txn(_) | Self::Keyspace(..) | Self::Expire)
+        matches!(
+            command,
+            Self::Write(_) | Self::Writes(_) | Self::Lock(_) | Self::Txn(_) | Self::Keyspace(..) | Self::Expire
+        )
     }
 
     /// Returns the size of the keys and values of a write or a transaction.
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {
-            Self::Write(Write { key, change: Change::Put { value, .. } | Change::Update { value }, .. }) => {
-                key.bytes().len() + value.len()
-            }
-            Self::Write(write) => write.key.bytes().len(),
+            Self::Write(_) | Self::Writes(_) => self.writes().iter().map(Write::size).sum(),
             Self::Txn(txn::Command::Alone(txn::Alone { part, .. })) => part.bytes(),
             Self::Txn(txn::Command::Prepare(prepare)) => prepare.part.bytes(),
             Self::WithSteps(command, _) => command.payload_bytes(),
@@ -125,6 +142,7 @@ impl Command {
             Self::Txn(txn::Command::Finish(steps)) => STEP_BYTES * (1 + steps.len()),
             Self::Txn(_) | Self::Keyspace(..) => 192,
             Self::WithSteps(command, steps) => command.overhead_bytes() + STEP_BYTES * steps.len(),
+            Self::Writes(writes) => 64 * writes.len(),
             _ => 64,
         }
     }
@@ -134,6 +152,7 @@ impl Command {
         matches!(
             self,
             Self::Write(_)
+                | Self::Writes(_)
                 | Self::Lock(lock::Command::Acquire(_))
                 | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_))
                 | Self::Moment(moment::Command::Mark { .. })
@@ -161,6 +180,7 @@ encodings! {
         10 => Check(command: check::Command),
         WITH_STEPS => WithSteps(command: Box<BeforeSteps>, steps: Vec<txn::FinishStep>),
         12 => Keyspace(name: keyspace::Name, command: keyspace::Command),
+        13 => Writes(writes: Vec<WriteWith<Option<Fence>>>),
     }
 }
 

@@ -57,6 +57,7 @@ pub mod keyspace;
 pub mod lock;
 mod machine;
 pub mod moment;
+mod outcomes;
 mod record;
 pub mod restore;
 mod scratch;

@@ -21,8 +21,9 @@
 //! 0x0e id:u64be 0x01 key             result       prepared:u64, then the value record after that transaction, or nothing
 //! 0x0e id:u64be 0x02 …               saved key or lease of a keyspace  see `keyspace::saving`
 //! 0x0f                               restore      see `restore::codec`
-//! 0x10 deadline_ms:u64be sequence:u32be  batch of outcomes  see `txn::outcome_batch`
+//! 0x10 deadline_ms:u64be sequence:u32be  batch of outcomes of transactions  see `outcomes::batch`
 //! 0x11, 0x12                         keyspaces    see `keyspace::record`
+//! 0x13 deadline_ms:u64be sequence:u32be  batch of outcomes of writes        see `outcomes::batch`
 //! ```
 
 use annulus_types::key::after_prefix;
@@ -52,6 +53,8 @@ pub(super) const RELEASED: u8 = 12;
 pub(super) const MOMENT: u8 = 13;
 pub(super) const MOMENT_CONTENT: u8 = 14;
 pub(super) const RESTORE: u8 = 15;
+pub(super) const TXN_OUTCOMES: u8 = 16;
+pub(super) const WRITE_OUTCOMES: u8 = 19;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;

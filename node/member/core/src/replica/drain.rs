@@ -32,6 +32,7 @@ impl Replica {
         let mut write = GroupWrite { staged: self.incoming_snapshot.take_staged(), ..GroupWrite::new(self.group()) };
         let mut written = !write.staged.is_empty();
         let (mut last_ready, first_send) = (None, cx.round.sends.len());
+        self.requests.propose_gathered(cx, &mut self.node, &self.records);
         self.records.begin_round();
         self.election.accept_pending_transfer(&mut self.node, &self.records);
         cx.round.has_stored_entries_due |= self.node.has_stored_entries_due();
@@ -86,6 +87,7 @@ impl Replica {
         }
         let resumed = self.resume_requests(cx, reading);
         self.records.unless_damaged(resumed, cx.state)?;
+        self.requests.propose_gathered(cx, &mut self.node, &self.records);
         self.requests.propose_finish_steps(cx, &mut self.node, &self.records);
         Ok(())
     }
@@ -205,7 +207,7 @@ impl Replica {
                 cx.round.map_changed |= changed.is_some();
                 self.map_leader.map_has_changed();
             }
-            Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => cx.round.pace.record_write(),
+            Applied::Write(_) | Applied::Writes(_) | Applied::Lock(_) | Applied::Txn(_) => cx.round.pace.record_write(),
             Applied::Check(applied) => self.checks.entry_applied(cx, node, records, applied)?,
             Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
             Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}

@@ -22,6 +22,8 @@ use crate::time::Instant;
 impl Replica {
     /// Advances time by `ticks` ticks. `first` is the lane's number of the first one.
     pub fn tick(&mut self, cx: &mut Context, first: u64, ticks: u32) {
+        // Only a proposed write can expire.
+        self.requests.propose_gathered(cx, &mut self.node, &self.records);
         // A usual transfer waits for responses, which the lane drops while its disk hangs.
         if self.node.rank() == Rank::Hung
             && let Some(message) = repair::resign(&mut self.node, &self.leadership)

@@ -97,6 +97,11 @@ impl Replica {
 
     fn serve_write(&mut self, cx: &mut Context, caller: Caller, operation: Operation) -> Result<(), Error> {
         let Self { node, records, requests, .. } = self;
+        if let Operation::Write(write) = operation {
+            requests.write(cx, node, records, caller, write);
+            return Ok(());
+        }
+        requests.propose_gathered(cx, node, records);
         let mut propose = |command| requests.propose(cx, node, records, caller, command);
         match operation {
             Operation::Txn(txn::Command::Prepare(prepare)) if planted(Bug::PrepareNotDurable) => {
@@ -104,7 +109,6 @@ impl Replica {
             }
             Operation::Txn(txn::Command::Finish(steps)) if may_wait(&steps) => self.queue_steps(cx, caller, steps)?,
             Operation::Txn(command) => propose(Command::Txn(command)),
-            Operation::Write(write) => propose(Command::Write(write)),
             Operation::Lock(command) => propose(Command::Lock(command)),
             Operation::Restore(command) => propose(Command::Restore(command)),
             Operation::Check(check::Request::Start) => propose(Command::Check(check::Command::Request)),

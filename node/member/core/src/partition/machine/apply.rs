@@ -111,6 +111,9 @@ impl Partition {
         Ok(match command {
             command if self.restore.progress().is_unfinished() && command.waits_for_restore() => Applied::Restoring,
             Command::Write(write) => Applied::Write(self.apply_write(context, &write)?),
+            Command::Writes(writes) => {
+                Applied::Writes(writes.iter().map(|write| self.apply_write(context, write)).collect::<Result<_, _>>()?)
+            }
             Command::Lock(command) => {
                 let is_pinned = || self.txns.holds().pins_lock(command.name().bytes()).is_some();
                 Applied::Lock(self.locks.apply(context, &command, is_pinned)?)
@@ -215,6 +218,7 @@ impl Partition {
             }
         }
         self.txns.expire_batches(context)?;
+        self.known_writes.expire_batches(context)?;
         if let Some(moment) = self.moments.remove_ended(context)? {
             self.keyspaces.release(context, moment);
         }

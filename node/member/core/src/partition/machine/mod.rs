@@ -30,6 +30,7 @@ pub enum Applied {
     /// No request waits for this entry.
     Nothing,
     Write(Outcome),
+    Writes(Vec<Outcome>),
     Lock(lock::Applied),
     Txn(txn::Applied),
     /// Expired records were removed, which ended these lock waits.
@@ -82,7 +83,7 @@ impl Partition {
             clock_ms: meta.clock_ms,
             pending: Pending::default(),
             keys: Keys::new(&meta),
-            known_writes: KnownWrites::new(&meta),
+            known_writes: KnownWrites::load(table, &meta)?,
             fences: Fences::new(&meta),
             locks: Locks::new(&meta),
             txns,
@@ -100,7 +101,8 @@ impl Partition {
         if !self.pending.take_unwritten() {
             return false;
         }
-        for unwritten in self.txns.take_unwritten().chain(self.keyspaces.take_unwritten()) {
+        let (txns, keyspaces) = (self.txns.take_unwritten(), self.keyspaces.take_unwritten());
+        for unwritten in txns.chain(keyspaces).chain(self.known_writes.take_unwritten()) {
             self.checks.add_unwritten(&unwritten);
             let Unwritten { key, old, new } = unwritten;
             if old.is_some() { state.put(self.table, key, new) } else { state.insert(self.table, key, new) }
@@ -113,6 +115,7 @@ impl Partition {
     pub fn check(&self, state: &dyn State) -> Result<(), Error> {
         let (table, meta) = (self.table(state), self.meta());
         expiry::check(table, &meta, self.pending.next_expiry_ms())?;
+        self.known_writes.check(table, &self.pending)?;
         self.locks.check(table)?;
         self.txns.check(table, &self.pending)?;
         self.moments.check(table, self.clock_ms)?;
@@ -130,7 +133,7 @@ impl Partition {
     fn meta(&self) -> Meta {
         Meta {
             clock_ms: self.clock_ms,
-            idempotency_records: self.known_writes.count(),
+            idempotency_records: self.known_writes.record_count(),
             bytes: self.keys.bytes(),
             leases_from_ms: self.locks.leases_from_ms(),
             locks: self.locks.held(),
@@ -143,8 +146,12 @@ impl Partition {
     }
 
     fn find_next_expiry_ms(&self, table: Table<'_>) -> Result<u64, Error> {
-        let in_memory =
-            [self.moments.next_expiry_ms(), self.txns.next_batch_expiry_ms(), Some(self.keyspaces.next_work_ms())];
+        let in_memory = [
+            self.moments.next_expiry_ms(),
+            self.txns.next_batch_expiry_ms(),
+            self.known_writes.next_batch_expiry_ms(),
+            Some(self.keyspaces.next_work_ms()),
+        ];
         Ok(in_memory.into_iter().flatten().fold(expiry::earliest_ms(table)?, u64::min))
     }
 

@@ -10,7 +10,7 @@ use crate::partition::machine::Partition;
 use crate::partition::moment::{Moment, RecordsQuery};
 use crate::partition::table::Error;
 use crate::partition::txn::{Blocker, FailedConditions, Known, Part, Pointer, Prepare, Resource};
-use crate::partition::{check, current, idempotency, keyspace, lock, moment, restore, txn, usage, values};
+use crate::partition::{check, current, keyspace, lock, moment, restore, txn, usage, values};
 use crate::state::State;
 
 /// The clock and the keys.
@@ -64,7 +64,7 @@ impl Partition {
 
     /// The result of an earlier write with the same idempotency key.
     pub(crate) fn known_write(&self, state: &dyn State, write: &Write) -> Result<Option<Outcome>, Error> {
-        idempotency::known_write(self.table(state), self.clock_ms, write)
+        self.known_writes.outcome_of(self.table(state), self.clock_ms, write)
     }
 
     /// Appends the next page of the selected keys and locks to `page`. `position` is the replica's.

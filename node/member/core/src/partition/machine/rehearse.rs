@@ -13,7 +13,7 @@ use crate::partition::expiry::{self, MAX_EXPIRED_PER_ENTRY};
 use crate::partition::keys::Keys;
 use crate::partition::keyspace::directory::Directory;
 use crate::partition::machine::Partition;
-use crate::partition::record::{EXPIRIES, VALUE_EXPIRY, fence_key, idempotency_key, lock_key, value_key};
+use crate::partition::record::{EXPIRIES, VALUE_EXPIRY, fence_key, lock_key, value_key};
 use crate::partition::scratch::Scratch;
 use crate::partition::table::{Error, Table};
 use crate::partition::{keyspace, restore, txn};
@@ -24,7 +24,7 @@ impl Partition {
     pub(crate) fn rehearse(&self, state: &dyn State, index: u64, entry: &Entry) -> Result<(), Error> {
         let (table, clock_ms) = (self.table(state), self.clock_ms.max(entry.clock_ms));
         let (txns, keyspaces) = match entry.command.without_steps() {
-            Command::Write(_) | Command::Lock(_) | Command::Txn(_) => {
+            Command::Write(_) | Command::Writes(_) | Command::Lock(_) | Command::Txn(_) => {
                 (self.txns.copy_of(table, &names_of(&entry.command))?, Directory::default())
             }
             Command::Keyspace(name, command) => {
@@ -37,7 +37,7 @@ impl Partition {
             clock_ms,
             pending: Pending::default(),
             keys: Keys::new(&self.meta()),
-            known_writes: self.known_writes.clone(),
+            known_writes: self.known_writes.copy(table, clock_ms, &entry.command)?,
             fences: self.fences.clone(),
             locks: self.locks.clone(),
             txns,
@@ -53,15 +53,12 @@ impl Partition {
     /// Adds the records that an entry names to the current [attempt](crate::fetch). The entry need not be the next one.
     pub(crate) fn read_ahead(&self, state: &dyn State, entry: &Entry) {
         let table = self.table(state);
+        for write in entry.command.writes() {
+            self.read_key_ahead(table, write.key.bytes());
+            self.known_writes.read_ahead(table, write);
+            write.fence.iter().for_each(|fence| table.read_ahead(&fence_key(fence.lock.bytes())));
+        }
         match entry.command.without_steps() {
-            Command::Write(write) => {
-                self.read_key_ahead(table, write.key.bytes());
-                write
-                    .idempotency_key
-                    .iter()
-                    .for_each(|name| table.read_ahead(&idempotency_key(write.key.bytes(), name)));
-                write.fence.iter().for_each(|fence| table.read_ahead(&fence_key(fence.lock.bytes())));
-            }
             Command::Lock(command) => table.read_ahead(&lock_key(command.name().bytes())),
             Command::Txn(
                 txn::Command::Alone(txn::Alone { part, .. }) | txn::Command::Prepare(txn::Prepare { part, .. }),

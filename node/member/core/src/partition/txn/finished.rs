@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! a client's name:   FINISHED_TXN, name, attempt ─▶ outcome                FINISHED_TXN_EXPIRY, deadline, that key ─▶ (empty)
-//! a generated name:  OUTCOMES, deadline, sequence ─▶ outcomes
+//! a generated name:  TXN_OUTCOMES, deadline, sequence ─▶ outcomes
 //!   or:                                                                    FINISHED_TXN_EXPIRY, deadline, that key ─▶ outcome
 //! ```
 //!
@@ -20,19 +20,42 @@ use std::ops::ControlFlow;
 use annulus_types::txn::Name;
 use bytes::Bytes;
 
+use crate::bugs::{Bug, planted};
+use crate::codec::encodings;
 use crate::partition::context::{Context, Pending, Unwritten};
 use crate::partition::entry::Rules;
+use crate::partition::outcomes::{Outcomes, Queued};
 use crate::partition::record::{
-    FINISHED_TXN, FINISHED_TXN_EXPIRY, expiry_key, split_expiry_key, split_txn_key, txn_key, txn_prefix,
+    FINISHED_TXN, FINISHED_TXN_EXPIRY, TXN_OUTCOMES, expiry_key, split_expiry_key, split_txn_key, txn_key, txn_prefix,
 };
 use crate::partition::table::{Error, Table};
-use crate::partition::txn::command::{Decision, Finished, Id, MAX_FINISHED};
+use crate::partition::txn::command::{Decision, Finished, Id, MADE_UP_KEPT_MS, MAX_FINISHED};
 use crate::partition::txn::deadlines::{Deadlines, UNKNOWN_DIGEST, kept_ms};
-use crate::partition::txn::outcomes::Outcomes;
 use crate::partition::txn::record::FinishedRecord;
 
 pub(super) fn finished(id: Id, record: FinishedRecord) -> Finished {
     Finished { id, decision: record.decision, results: record.results, participants: Vec::new() }
+}
+
+/// An outcome in a batch. It has no digest, because a generated name is never reused.
+#[derive(Debug)]
+struct Batched {
+    id: Id,
+    decision: Decision,
+}
+
+encodings! {
+    struct Batched { id: Id, decision: Decision }
+}
+
+impl Queued for Batched {
+    const KIND: u8 = TXN_OUTCOMES;
+    const KEPT_MS: u64 = MADE_UP_KEPT_MS;
+    const MAX_COUNT: u64 = MAX_FINISHED;
+
+    fn hash(&self) -> u32 {
+        crc32fast::hash(self.id.name.bytes())
+    }
 }
 
 /// The finished attempts of a partition.
@@ -44,7 +67,7 @@ pub(super) struct FinishedAttempts {
     deadlines: Deadlines,
     /// Expiry key of the last attempt that was evicted, or empty.
     eviction_cursor: Bytes,
-    outcomes: Outcomes,
+    outcomes: Outcomes<Batched>,
 }
 
 impl FinishedAttempts {
@@ -70,7 +93,7 @@ impl FinishedAttempts {
     pub(super) fn add(&mut self, context: &mut Context<'_>, id: &Id, record: FinishedRecord) -> Result<(), Error> {
         let needs_record = !id.name.is_made_up() || record.digest == UNKNOWN_DIGEST || record.results.is_some();
         if context.rules() >= Rules::Third && !needs_record {
-            return self.outcomes.push(context, id, record.decision);
+            return self.outcomes.push(context, &Batched { id: id.clone(), decision: record.decision });
         }
         if self.count >= MAX_FINISHED {
             self.forget_oldest(context)?;
@@ -106,9 +129,7 @@ impl FinishedAttempts {
         let key = || txn_key(FINISHED_TXN, id);
         let mut record = None;
         if id.name.is_made_up() {
-            if let Some((_, found)) =
-                self.outcomes.attempts_at(table, &id.name)?.into_iter().find(|(other, _)| other == id)
-            {
+            if let Some((_, found)) = self.batched_at(table, &id.name)?.into_iter().find(|(other, _)| other == id) {
                 return Ok(Some(found));
             }
             for deadline_ms in self.deadlines.of(&id.name) {
@@ -126,12 +147,23 @@ impl FinishedAttempts {
         if !name.is_made_up() {
             return finished_under(table, &prefix, |key| Some(Bytes::copy_from_slice(key)));
         }
-        let mut found = self.outcomes.attempts_at(table, name)?;
+        let mut found = self.batched_at(table, name)?;
         for deadline_ms in self.deadlines.of(name) {
             let prefix = expiry_key(FINISHED_TXN_EXPIRY, deadline_ms, &prefix);
             found.extend(finished_under(table, &prefix, |key| split_expiry_key(key).map(|(_, key)| key))?);
         }
         found.sort_by(|(a, _), (b, _)| a.cmp(b));
+        Ok(found)
+    }
+
+    /// Returns the attempts of a transaction that are in batches.
+    fn batched_at(&self, table: Table<'_>, name: &Name) -> Result<Vec<(Id, FinishedRecord)>, Error> {
+        let mut found = Vec::new();
+        for (Batched { id, decision }, deadline_ms) in self.outcomes.find(table, crc32fast::hash(name.bytes()))? {
+            if id.name == *name && !planted(Bug::BatchedOutcomeIgnored) {
+                found.push((id, FinishedRecord { decision, digest: UNKNOWN_DIGEST, results: None, deadline_ms }));
+            }
+        }
         Ok(found)
     }
 

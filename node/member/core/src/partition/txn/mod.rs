@@ -17,8 +17,8 @@
 //! but not a prefix.
 //!
 //! `apply` prepares attempts, `finish` applies decisions, and `actions` reads and writes their keys. `open` keeps the
-//! open attempts, and `holds` is their in-memory index. `finished` and `outcomes` keep the results. `record`,
-//! `outcome_batch` and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
+//! open attempts, and `holds` is their in-memory index. `finished` keeps the results. `record`
+//! and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
 //! `docs/transactions.md#commit-protocol` explains the protocol.
 //!
 //! # Invariants
@@ -37,8 +37,6 @@ mod finish;
 mod finished;
 mod holds;
 mod open;
-mod outcome_batch;
-mod outcomes;
 mod record;
 
 pub use annulus_types::txn::*;

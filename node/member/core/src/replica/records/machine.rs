@@ -24,6 +24,7 @@ pub enum Applied {
     /// No request waits for this entry.
     Nothing,
     Write(Outcome),
+    Writes(Vec<Outcome>),
     Lock(lock::Applied),
     Txn(txn::Applied),
     /// Expired records were removed, which ended these lock waits.
@@ -139,6 +140,7 @@ pub(super) fn split(done: Done) -> (Applied, Option<txn::Applied>) {
         Done::WithSteps(both) => return (split(both.0).0, Some(both.1)),
         Done::Nothing => Applied::Nothing,
         Done::Write(outcome) => Applied::Write(outcome),
+        Done::Writes(outcomes) => Applied::Writes(outcomes),
         Done::Lock(applied) => Applied::Lock(applied),
         Done::Txn(applied) => Applied::Txn(applied),
         Done::Expired(ended) => Applied::Expired(ended),

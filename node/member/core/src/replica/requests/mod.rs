@@ -1,12 +1,13 @@
 //! The requests that a leader has accepted, from their admission to their reply.
 //!
 //! ```text
-//!  request ─▶ admission ─┬─▶ write ─▶ proposals ─▶ entry is applied ─▶ (lock_waits) ─▶ reply
-//!                ▲       ├─▶ read ──▶ (reads, without a lease) ─▶ reader ────────────▶ reply
+//!  request ─▶ admission ─┬─▶ write ─▶ (gathered) ─▶ proposals ─▶ entry is applied ─▶ (lock_waits) ─▶ reply
+//!                ▲       ├─▶ read ──▶ (reads, without a lease) ─▶ reader ──────────────────────────▶ reply
 //!                └───────┴── waits in write_pause or txns
 //! ```
 
 pub mod admission;
+mod gathered;
 mod lock_waits;
 mod proposals;
 pub mod reader;
@@ -24,7 +25,7 @@ use crate::fetch::{Background, from_memory};
 use crate::group::LogPosition;
 use crate::map::{change, policy};
 use crate::partition::moment::{self, Response};
-use crate::partition::{Command, Outcome, check, keyspace, lock, txn};
+use crate::partition::{Change, Command, Outcome, Rules, Write, check, keyspace, lock, txn};
 use crate::replica::error::Error;
 use crate::replica::leadership::Leadership;
 use crate::replica::node::Node;
@@ -32,6 +33,7 @@ use crate::replica::records::machine::{Applied, Machine};
 use crate::replica::records::{AppliedEntry, Records};
 use crate::replica::replies;
 use crate::replica::requests::admission::Admission;
+use crate::replica::requests::gathered::Gathered;
 use crate::replica::requests::lock_waits::{LockWaits, MAX_WAITS};
 use crate::replica::requests::proposals::{Proposal, ProposalOutcome, Proposals};
 use crate::replica::requests::reader::micros;
@@ -60,6 +62,7 @@ const MAX_READING_LONG_RANGES: usize = 2;
 /// The reads and writes of a group that have no reply yet.
 #[derive(Debug, Default)]
 pub struct Requests {
+    gathered: Gathered,
     /// Writes whose entry is not applied.
     proposals: Proposals,
     /// Reads without a confirmed leader.
@@ -85,12 +88,17 @@ impl Requests {
 
     /// Number of requests that wait neither for a lock nor for a transaction.
     fn active(&self) -> usize {
-        self.proposals.len() + self.reads.len() + self.txns.finishing_requests() + self.write_pause.len()
+        self.gathered.len()
+            + self.proposals.len()
+            + self.reads.len()
+            + self.txns.finishing_requests()
+            + self.write_pause.len()
     }
 
     /// Whether a round has something to do for the requests.
     pub fn has_ready(&self) -> bool {
-        self.reads.has_waiting()
+        self.gathered.len() > 0
+            || self.reads.has_waiting()
             || self.lock_waits.has_leaving()
             || self.txns.has_steps_due()
             || self.write_pause.len() > 0
@@ -200,9 +208,44 @@ impl Requests {
 
 /// Proposals.
 impl Requests {
-    /// Proposes the command of a request. The steps that finish transactions share its entry, or follow it in this round.
+    /// Proposes a put or a delete in this round. A touch copies a value of any size, so it has its own entry.
+    pub fn write(&mut self, cx: &mut Context, node: &mut Node, records: &Records, caller: Caller, write: Write) {
+        let may_share =
+            Rules::at_level(node.format_level()) >= Rules::Fifth && !matches!(write.change, Change::Touch { .. });
+        if !(may_share && self.gathered.fits(&write)) {
+            self.propose_gathered(cx, node, records);
+            if !(may_share && self.gathered.fits(&write)) {
+                return self.propose(cx, node, records, caller, Command::Write(write));
+            }
+        }
+        self.gathered.push(caller, write);
+    }
+
+    /// Proposes the writes that wait for further ones.
+    #[inline]
+    pub fn propose_gathered(&mut self, cx: &mut Context, node: &mut Node, records: &Records) {
+        if self.gathered.len() > 0 {
+            let mut gathered = std::mem::take(&mut self.gathered);
+            gathered.take(|command, callers| self.propose_for(cx, node, records, callers, command));
+            self.gathered = gathered;
+        }
+    }
+
+    /// Proposes the command of a request.
     pub fn propose(&mut self, cx: &mut Context, node: &mut Node, records: &Records, caller: Caller, command: Command) {
-        let is_write = matches!(command, Command::Write(_));
+        self.propose_for(cx, node, records, &[caller], command);
+    }
+
+    /// Proposes a command for one or more requests. The steps that finish transactions share its entry, or follow it in this round.
+    fn propose_for(
+        &mut self,
+        cx: &mut Context,
+        node: &mut Node,
+        records: &Records,
+        callers: &[Caller],
+        command: Command,
+    ) {
+        let is_write = !command.writes().is_empty();
         let lock_wait = match &command {
             Command::Lock(lock::Command::Acquire(acquire)) => Duration::from_millis(acquire.wait_ms),
             _ => Duration::ZERO,
@@ -216,20 +259,23 @@ impl Requests {
         if let Some(position) = proposed {
             self.txns.proposed(position.index, &entry.command);
         }
-        match proposed {
-            None => cx.round.reply(caller.request, replies::not_proposed(node)),
-            Some(position) if is_write && planted(Bug::ReplyBeforeQuorum) => {
-                let outcome = Outcome::Written { version: position.index, created: true, ttl_ms: None };
-                cx.round.reply(caller.request, Reply::Write(outcome));
-            }
-            Some(position) => {
-                let deadline = caller.deadline;
-                // The lock wait time does not extend the deadline for committing the entry. But a retry arrives with a
-                // part of its wait used up. Without time of its own, it would fail again and again on a slow disk.
-                let for_retry = deadline.min(cx.now + node.election_timeout());
-                let commit_by = Some(deadline - lock_wait).filter(|commit_by| *commit_by > cx.now).unwrap_or(for_retry);
-                let proposal = Proposal { lock_wait: deadline.since(commit_by), ..Proposal::new(position, cx.now) };
-                self.proposals.push(Caller { deadline: commit_by, ..caller }, proposal);
+        for (place, &caller) in callers.iter().enumerate() {
+            match proposed {
+                None => cx.round.reply(caller.request, replies::not_proposed(node)),
+                Some(position) if is_write && planted(Bug::ReplyBeforeQuorum) => {
+                    let outcome = Outcome::Written { version: position.index, created: true, ttl_ms: None };
+                    cx.round.reply(caller.request, Reply::Write(outcome));
+                }
+                Some(position) => {
+                    let deadline = caller.deadline;
+                    // The lock wait time does not extend the deadline for committing the entry. But a retry arrives with a
+                    // part of its wait used up. Without time of its own, it would fail again and again on a slow disk.
+                    let for_retry = || deadline.min(cx.now + node.election_timeout());
+                    let commit_by = Some(deadline - lock_wait).filter(|by| *by > cx.now).unwrap_or_else(for_retry);
+                    let lock_wait = deadline.since(commit_by);
+                    let proposal = Proposal { lock_wait, place, ..Proposal::new(position, cx.now) };
+                    self.proposals.push(Caller { deadline: commit_by, ..caller }, proposal);
+                }
             }
         }
         self.await_finish_steps(cx, node, proposed, shares);
@@ -460,7 +506,7 @@ impl Requests {
         proposal: &Waiting<Proposal>,
         entry: &AppliedEntry,
     ) -> Option<Reply> {
-        let Waiting { caller, content: Proposal { lock_wait, share, .. } } = *proposal;
+        let Waiting { caller, content: Proposal { lock_wait, share, place, .. } } = *proposal;
         if let Some(share) = share
             && let (Some(steps), _) | (None, Applied::Txn(steps)) = (&entry.steps, &entry.result)
         {
@@ -468,6 +514,7 @@ impl Requests {
         }
         Some(match &entry.result {
             Applied::Write(outcome) => Reply::Write(*outcome),
+            Applied::Writes(outcomes) => Reply::Write(outcomes[place]),
             Applied::Lock(applied) => {
                 let caller = Caller { deadline: caller.deadline + lock_wait, ..caller };
                 self.lock_waits.proposed(caller, records.version_at(entry.position.index), applied)?
@@ -543,6 +590,7 @@ impl Requests {
         round.reply_to_all(self.proposals.drain(), &Reply::OutcomeUnknown(UnknownCause::ReplicaMoved));
         let no_replica = Reply::Refused(Refusal::NoReplica);
         self.reject_waiting(&no_replica, round);
+        self.gathered.take(|_, callers| round.reply_to_all(callers.iter().map(|caller| caller.request), &no_replica));
         round.reply_to_all(self.write_pause.take_waiting().drain(), &no_replica);
     }
 }

@@ -29,6 +29,8 @@ pub struct Proposal {
     pub since: Instant,
     /// In a shared entry, the place of this request's steps.
     pub share: Option<Share>,
+    /// In an entry with several writes, the place of this one.
+    pub place: usize,
 }
 
 /// The outcome of a proposal.
@@ -45,7 +47,7 @@ pub enum ProposalOutcome {
 impl Proposal {
     /// Describes a write that waits only for its entry.
     pub fn new(position: LogPosition, now: Instant) -> Self {
-        Self { position, lock_wait: Duration::ZERO, since: now, share: None }
+        Self { position, lock_wait: Duration::ZERO, since: now, share: None, place: 0 }
     }
 }
 

@@ -10,7 +10,7 @@
 //! bootstrap [N…]                     creates the replicas of the first map
 //! put N KEY VALUE [if=…] [ttl=D] [name=N] [within=D]     delete N KEY …       a request to member N
 //! get N KEY [linearizable|quorum|stale] [within=D]       scan N [PREFIX] …    read-map N [linearizable|…]
-//!     `times=3`: three such requests in one round
+//!     `times=3`: three such requests in one round     `keys=b,c`: the same write of further keys in that round
 //! scan-many N [PREFIX] [read=stale|…] …       one scan of all partitions
 //! lock N acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N] [within=D]     lock N renew|release LOCK TOKEN
 //! read-lock N LOCK [linearizable|…]      cancel N LOCK R      the client of request R disconnects
@@ -66,7 +66,7 @@ use annulus_core::lane::{Input, LogBudget, Operation, Pressure};
 use annulus_core::map::policy;
 use annulus_core::map::{Assignment, Command, Intent, Map};
 use annulus_core::moment::Coordinator;
-use annulus_core::partition::{Consistency, lock};
+use annulus_core::partition::{Consistency, Key, Write, lock};
 use annulus_core::replica::Divergences;
 
 use super::arguments::{Arguments, Result, duration};
@@ -283,7 +283,7 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
     let number: u64 = arguments.number("a member")?;
     let timeout = arguments.option("within").map_or(Ok(Duration::from_secs(5)), duration)?;
     let times: u32 = arguments.option_number("times")?.unwrap_or(1);
-    let mut lock_wait = Duration::ZERO;
+    let (mut lock_wait, keys) = (Duration::ZERO, arguments.option("keys").into_iter().flat_map(|keys| keys.split(',')));
     let (group, operation) = match command {
         "put" | "delete" | "put-map" => {
             let write = if command == "delete" { arguments.delete()? } else { arguments.put()? };
@@ -335,8 +335,13 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         }
         _ => (GroupId::MAP, Operation::ReadMap { consistency: consistency(arguments.word())? }),
     };
-    let operations = (0..times).map(|_| operation.clone());
+    let operations = (0..times).map(|_| operation.clone()).chain(keys.map(|key| with_key(&operation, key)));
     world.requests(number, group, operations, timeout + lock_wait).ok_or_else(|| "it is down".to_owned())
+}
+
+fn with_key(operation: &Operation, key: &str) -> Operation {
+    let Operation::Write(write) = operation else { panic!("only a write accepts `keys`") };
+    Operation::Write(Write { key: Key::new(key.to_owned().into()).expect("a short key"), ..write.clone() })
 }
 
 /// `VERSION [TEXT]` reads with this copy. With `base=B [fence=F]`, it replaces version B.

@@ -181,6 +181,7 @@ impl Player {
             "batches of outcomes",
             "keyspaces",
             "records of keyspaces",
+            "batches of writes",
         ];
         let mut counts = BTreeMap::<u8, usize>::new();
         let mut count = |key: &[u8], _: &[u8]| {
@@ -247,7 +248,8 @@ impl script::Player for Player {
         let output = match command {
             "put" | "touch" | "delete" => self.change(command, &mut arguments)?,
             "rules" => {
-                self.rules = match arguments.need("first, second, third or fourth")? {
+                self.rules = match arguments.need("first, second, third, fourth or fifth")? {
+                    "fifth" => Rules::Fifth,
                     "fourth" => Rules::Fourth,
                     "third" => Rules::Third,
                     "second" => Rules::Second,

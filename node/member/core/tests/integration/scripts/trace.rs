@@ -339,6 +339,10 @@ fn partition_command(command: Command, clock_ms: u64) -> String {
             Change::Touch { ttl_ms } => format!("touch {} {ttl_ms:?}", show(key.bytes())),
             Change::Delete => format!("delete {}", show(key.bytes())),
         },
+        Command::Writes(writes) => {
+            let texts = writes.into_iter().map(|write| partition_command(Command::Write(write), clock_ms));
+            texts.collect::<Vec<_>>().join(" and ")
+        }
         Command::WithSteps(command, steps) => {
             format!("{} with {}", partition_command(*command, clock_ms), txn_command(&txn::Command::Finish(steps)))
         }

@@ -148,6 +148,7 @@ fn lock_view() -> impl Strategy<Value = lock::View> {
 pub fn entry() -> impl Strategy<Value = Entry> {
     let command = prop_oneof![
         4 => write().prop_map(Command::Write),
+        2 => vec(write(), 0..4).prop_map(Command::Writes),
         3 => lock_command().prop_map(Command::Lock),
         4 => txn_command().prop_map(Command::Txn),
         3 => backups::command(),

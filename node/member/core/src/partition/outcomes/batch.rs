@@ -1,16 +1,13 @@
-//! The record that the outcomes of several attempts share. It only grows at its end.
+//! The record that several outcomes share. It only grows at its end.
 //!
 //! ```text
-//! 0x10 deadline_ms:u64be sequence:u32be ─▶ version:u8 (attempt decision)…
+//! kind:u8 deadline_ms:u64be sequence:u32be ─▶ version:u8 outcome…
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::codec::{Codec, Reader, Result, Writer};
-use crate::partition::txn::command::{Decision, Id};
 
-/// First byte of the key.
-pub(super) const OUTCOMES: u8 = 16;
 const VERSION: u8 = 1;
 /// A batch of this size takes no other outcome. Two batches then fill a page of redb. This is a rule of the format,
 /// because all replicas must store the same records.
@@ -28,9 +25,9 @@ pub(super) struct BatchKey {
 }
 
 impl BatchKey {
-    pub(super) fn encode(self) -> Bytes {
+    pub(super) fn encode(self, kind: u8) -> Bytes {
         let mut bytes = BytesMut::with_capacity(13);
-        bytes.put_u8(OUTCOMES);
+        bytes.put_u8(kind);
         bytes.put_u64(self.deadline_ms);
         bytes.put_u32(self.sequence);
         bytes.freeze()
@@ -46,24 +43,23 @@ impl BatchKey {
 }
 
 /// Adds an outcome to a record. An empty buffer becomes a new record.
-pub(super) fn append(record: &mut Vec<u8>, id: &Id, decision: Decision) {
+pub(super) fn append<T: Codec<T>>(record: &mut Vec<u8>, outcome: &T) {
     if record.is_empty() {
         record.reserve(FULL_BYTES + SPARE_BYTES);
         record.put_u8(VERSION);
     }
     let mut writer = Writer::after(std::mem::take(record));
-    Id::write(&mut writer, id);
-    Decision::write(&mut writer, &decision);
+    T::write(&mut writer, outcome);
     *record = writer.into_buffer();
 }
 
 /// Returns the outcomes in a record.
-pub(super) fn decode(record: Bytes) -> Result<Vec<(Id, Decision)>> {
+pub(super) fn decode<T: Codec<T>>(record: Bytes) -> Result<Vec<T>> {
     let mut reader = Reader::new(record, "batch of outcomes");
     reader.version(VERSION)?;
     let mut outcomes = Vec::new();
     while reader.remaining() > 0 {
-        outcomes.push((Id::read(&mut reader)?, Decision::read(&mut reader)?));
+        outcomes.push(T::read(&mut reader)?);
     }
     Ok(outcomes)
 }
