@@ -72,6 +72,10 @@ class Batches(Scenarios):
     def test_a_batch_works_through_a_sidecar(self, user: User) -> None:
         client = user.connect(user.together(self.start_sidecar).address)
         self.check_created(user, client.call("batch", items=creations(user, MANY, "x")))
+        keys = [f"{user.prefix}large{number}" for number in range(3)]
+        self.store.write(dict.fromkeys(keys, "x" * 600_000))
+        results = client.call("batch", items=[{"op": "get", "key": key} for key in keys])
+        self.assertEqual(results, [{"ok": client.call("get", key=key)} for key in keys])
 
     @scenario
     def test_each_item_is_applied_once_while_a_leader_is_killed(self, user: User) -> None:

@@ -21,7 +21,7 @@ use annulus_types::key::MAX_BATCH_ITEMS;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::client::Client;
 use crate::combine::MAX_VALUE_BYTES;
@@ -35,6 +35,8 @@ const MAX_RUNNING: usize = 8 * MAX_BATCH_ITEMS;
 const MAX_RUNNING_BYTES: usize = 1 << 20;
 /// An operation that takes longer lowers the number of running ones. They would otherwise time out in a queue.
 const SLOW: Duration = Duration::from_millis(500);
+/// The shortest time without results after which further operations start. It is longer than the pause after the status 429.
+const MIN_STALL: Duration = Duration::from_secs(2);
 
 /// A get, a put or a delete.
 #[derive(Debug, Clone)]
@@ -143,7 +145,12 @@ pub(crate) async fn run_all(client: &Client, operations: Vec<Operation>) -> Vec<
         while let Some(operation) = (is_available && pipeline.has_room()).then(|| waiting.next()).flatten() {
             pipeline.push(operation);
         }
-        let Some((index, result)) = pipeline.next().await else { break };
+        let Ok(next) = timeout(MIN_STALL.max(client.deadline() / 8), pipeline.next()).await else {
+            // The running operations may all be in an unavailable partition.
+            pipeline.window = (2 * pipeline.running.len()).clamp(MIN_RUNNING, MAX_RUNNING);
+            continue;
+        };
+        let Some((index, result)) = next else { break };
         if !matches!(result, Err(Error::Unavailable { .. } | Error::OutcomeUnknown { .. })) {
             responded_at = Instant::now();
         }
@@ -184,7 +191,8 @@ impl Pipeline {
         self.running_bytes -= bytes;
         let is_large = matches!(&result, Ok(Outcome::Get(Some(item))) if item.value.len() > MAX_VALUE_BYTES);
         let wanted = if took < SLOW && !is_large { self.window + 1 } else { self.window - 2 };
-        self.window = wanted.clamp(MIN_RUNNING, self.max_running());
+        // A window that a stall has widened stays open.
+        self.window = wanted.clamp(MIN_RUNNING, self.max_running().max(self.window));
         Some((index, result))
     }
 

@@ -15,6 +15,10 @@ const (
 	maxRunningBytes = 1 << 20
 	// slowItem is the duration from which an item lowers the number of running ones. They would otherwise time out in a queue.
 	slowItem = 500 * time.Millisecond
+	// minWave is the number of items that start together. If each result started one item, single requests would only cause further ones.
+	minWave = minRunning / 2
+	// minStall is longer than the pause after the status 429.
+	minStall = 2 * time.Second
 )
 
 // BatchItem is a get, a put or a delete for [Client.Batch]. Create it with [BatchGet], [BatchPut] or [BatchDelete].
@@ -55,12 +59,14 @@ type BatchResult struct {
 // unavailable, the remaining ones are not sent, and fail with [ErrUnavailable].
 func (w *writes) Batch(ctx context.Context, items []BatchItem) []BatchResult {
 	run := &batchRun{store: w, ctx: ctx, items: items, results: make([]BatchResult, len(items))}
-	run.session, run.window, run.responded = w.sender.session.enter(), minRunning, awake()
+	run.session = w.sender.session.enter()
 	if len(items) > minRunning {
-		w.sender.findMembers()
+		w.sender.awaitMembers(ctx)
 	}
+	run.window, run.responded, run.started = minRunning, awake(), make(chan int, min(len(items), maxRunning))
 	run.mutex.Lock()
-	run.startWorkers()
+	run.stall = time.AfterFunc(run.stallTime(), run.checkStall)
+	run.startItems()
 	run.mutex.Unlock()
 	run.workers.Wait()
 	for index := run.next; index < len(items); index++ {
@@ -69,18 +75,22 @@ func (w *writes) Batch(ctx context.Context, items []BatchItem) []BatchResult {
 	return run.results
 }
 
-// batchRun is one call of [Client.Batch]. Each running item has a goroutine, which then takes the next item.
+// batchRun is one call of [Client.Batch]. Each running item has a goroutine, which then waits for another one.
 type batchRun struct {
 	store        *writes
 	ctx, session context.Context
 	items        []BatchItem
 	results      []BatchResult
 	workers      sync.WaitGroup
+	// started has the indexes of the items that wait for a goroutine. It is closed after the last result.
+	started chan int
 
 	mutex sync.Mutex
 	// next is the index of the first item that has not started.
 	next                  int
 	running, runningBytes int
+	workerCount           int
+	stall                 *time.Timer
 	// window is the current limit on the running items. It follows the speed of the store.
 	window int
 	// responded is the last time at which an item has ended with a definite result, by the clock of awake.
@@ -88,36 +98,64 @@ type batchRun struct {
 	isUnavailable bool
 }
 
-// take starts the next item, if the limits allow that. It needs the mutex.
-func (r *batchRun) take() (index int, isTaken bool) {
-	isFull := r.running >= minRunning && (r.running >= r.window || r.runningBytes >= maxRunningBytes)
-	if isFull || r.next == len(r.items) || r.isUnavailable || r.session.Err() != nil {
-		return 0, false
-	}
-	r.running, r.runningBytes, r.next = r.running+1, r.runningBytes+r.items[r.next].bytes(), r.next+1
-	return r.next - 1, true
+// hasRoom reports whether the limits allow this number of further items. It needs the mutex.
+func (r *batchRun) hasRoom(count int) bool {
+	fits := r.running+count <= minRunning || r.running+count <= r.window && r.runningBytes < maxRunningBytes
+	return fits && r.next < len(r.items) && !r.isUnavailable && r.session.Err() == nil
 }
 
-// startWorkers needs the mutex.
-func (r *batchRun) startWorkers() {
-	for index, isTaken := r.take(); isTaken; index, isTaken = r.take() {
+// startItems starts as many items as the limits allow, or ends the run. It needs the mutex.
+func (r *batchRun) startItems() {
+	first := r.next
+	for count := min(minWave, len(r.items)-first); r.hasRoom(count); count = 1 {
+		r.running, r.runningBytes, r.next = r.running+1, r.runningBytes+r.items[r.next].bytes(), r.next+1
+	}
+	if first < r.next {
+		r.store.sender.combiner.expect(r.next - first)
+	}
+	for index := first; index < r.next; index++ {
+		r.started <- index
+	}
+	for ; r.workerCount < r.running; r.workerCount++ {
 		r.workers.Add(1)
-		go r.work(index)
+		go r.work()
+	}
+	if r.running == 0 {
+		r.stall.Stop()
+		close(r.started)
 	}
 }
 
-func (r *batchRun) work(index int) {
+func (r *batchRun) work() {
 	defer r.workers.Done()
-	for isTaken := true; isTaken; {
+	for index := range r.started {
 		began := awake()
+		r.store.sender.combiner.arrive()
 		r.items[index].run(r.ctx, r.store, &r.results[index])
 		limit := r.store.sender.runningLimit()
 		r.mutex.Lock()
 		r.finish(index, began, limit)
-		index, isTaken = r.take()
-		r.startWorkers()
+		r.startItems()
 		r.mutex.Unlock()
 	}
+}
+
+// stallTime returns the time without results after which further items start. The running ones may all be in an unavailable partition.
+func (r *batchRun) stallTime() time.Duration {
+	return max(r.store.sender.timeout/8, minStall)
+}
+
+func (r *batchRun) checkStall() {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	if r.running == 0 {
+		return
+	}
+	if awake()-r.responded >= r.stallTime() {
+		r.window = min(2*max(r.running, minRunning), maxRunning)
+		r.startItems()
+	}
+	r.stall.Reset(r.stallTime())
 }
 
 // finish adapts the limits to the result of an item. It needs the mutex.
@@ -133,7 +171,8 @@ func (r *batchRun) finish(index int, began time.Duration, limit int) {
 	if hasFailed || ended-began >= slowItem || len(result.Value) > maxCombinedBytes {
 		change = -2
 	}
-	r.window = min(max(r.window+change, minRunning), limit)
+	// A window that a stall has widened stays open.
+	r.window = min(max(r.window+change, minRunning), max(limit, r.window))
 }
 
 // unsent returns the error of an item that has not started.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,6 +78,15 @@ func TestABatchGivesUpIfTheStoreIsUnavailable(t *testing.T) {
 	if err := results[4*minRunning].Err; !strings.Contains(err.Error(), "not sent") {
 		t.Error(err)
 	}
+}
+
+func TestBlockedItemsDoNotHoldBackTheRestOfABatch(t *testing.T) {
+	t.Parallel()
+	member, client := batchingStore(t, servesLines(withoutKey("blocked"), silent))
+	member.handle("/v1/kv/blocked", silent)
+	member.handle("/v1/kv/free", answers(http.StatusCreated, "", "ETag", `"8"`))
+	items := append(slices.Repeat([]BatchItem{BatchPut("blocked", nil)}, minRunning), BatchPut("free", nil))
+	checkVersions(t, client.WithTimeout(3*minStall).Batch(limited(t), items)[minRunning:], 8)
 }
 
 func TestABatchEndsWithItsContextOrItsClient(t *testing.T) {

@@ -27,6 +27,8 @@ const (
 	maxCombinedBytes = 16 << 10
 	// fullBatchBytes is the size at which a batch gets no further items.
 	fullBatchBytes = 256 << 10
+	// getsAfterLargeValue is the number of gets that travel alone after one has found a large value.
+	getsAfterLargeValue = 256
 	// singleRequestTime is how long an address gets single requests after it has rejected a batch.
 	singleRequestTime = time.Minute
 	// maxYields and maxResumptions limit how often a queue yields, and for how many callers.
@@ -38,15 +40,16 @@ const (
 type combiner struct {
 	// running is the number of attempts for single keys that have not ended.
 	running atomic.Int32
-	// readsLargeValues is whether the last get has found a large value. The next one would probably be sent twice.
-	readsLargeValues atomic.Bool
+	// singleGets is the number of further gets that need a small value before gets are combined again. A large one would be sent twice.
+	singleGets atomic.Int32
 
 	// mutex also guards the flights and their waiters.
 	mutex  sync.Mutex
 	queues []*flight
 	// rejected has the time at which an address has rejected a batch.
 	rejected map[string]time.Time
-	// runnable counts the waiters that have their result but have not run since. Their callers often add another item at once.
+	// runnable counts the waiters that have their result but have not run since. Their callers often add another item at once. It also
+	// counts the items of a batch that have started but have not run.
 	runnable int
 	// resumptions counts the waiters that have taken their result.
 	resumptions uint
@@ -82,7 +85,7 @@ func (s *sender) sendCombined(ctx *callContext, op *operation, to target, limits
 	}
 	c, isRead := s.combiner, op.method == http.MethodGet
 	defer c.running.Add(-1)
-	if c.running.Add(1) > 1 && fitsBatch(op) && !(isRead && c.readsLargeValues.Load()) {
+	if c.running.Add(1) > 1 && fitsBatch(op) && !(isRead && c.singleGets.Load() > 0) {
 		if w := s.enqueue(op, to, limits); w != nil {
 			answer, err = s.await(ctx, op, w, limits.silence)
 		}
@@ -90,8 +93,12 @@ func (s *sender) sendCombined(ctx *callContext, op *operation, to target, limits
 	if answer == nil && err == nil {
 		answer, err = s.send(ctx, op, to, limits)
 	}
-	if isLarge := err == nil && len(answer.body) > maxCombinedBytes; isRead && isLarge != c.readsLargeValues.Load() {
-		c.readsLargeValues.Store(isLarge)
+	if isRead && err == nil && answer.status == http.StatusOK {
+		if len(answer.body) > maxCombinedBytes {
+			c.singleGets.Store(getsAfterLargeValue)
+		} else if c.singleGets.Load() > 0 {
+			c.singleGets.Add(-1)
+		}
 	}
 	return answer, err
 }
@@ -181,14 +188,34 @@ func (c *combiner) resume(w *waiter, mustLeave bool) (hasResult, isSent bool) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	if w.hasResult {
-		c.runnable--
-		if c.resumptions++; c.runnable == 0 || c.resumptions%maxBatchItems == 0 {
-			c.progress.Broadcast()
-		}
+		c.noteResumption()
 	} else if mustLeave {
 		w.flight.remove(w)
 	}
 	return w.hasResult, w.flight.isConnected
+}
+
+// noteResumption needs the mutex.
+func (c *combiner) noteResumption() {
+	c.runnable--
+	if c.resumptions++; c.runnable == 0 || c.resumptions%maxBatchItems == 0 {
+		c.progress.Broadcast()
+	}
+}
+
+// expect keeps the queues open for this number of goroutines. Each must call arrive as soon as it runs.
+func (c *combiner) expect(count int) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	c.running.Add(int32(count))
+	c.runnable += count
+}
+
+func (c *combiner) arrive() {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	c.running.Add(-1)
+	c.noteResumption()
 }
 
 // noteRejection makes an address get single requests for a while.

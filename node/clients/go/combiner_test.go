@@ -68,6 +68,16 @@ func TestAnAddressThatRejectsABatchGetsSingleRequests(t *testing.T) {
 	}
 }
 
+func TestCallsTravelAloneIfAMemberHasNoMemoryForTheirBatch(t *testing.T) {
+	member, client := batchingStore(t, reports(http.StatusTooManyRequests, "overloaded"))
+	for range 2 {
+		together(t, client, putting(t, client, "a", 7), putting(t, client, "b", 7))
+	}
+	if count := member.count("/v1/batch"); count != 2 {
+		t.Errorf("%d batches", count)
+	}
+}
+
 func TestAWriteWithoutALineIsRetriedWithItsKeyAndAge(t *testing.T) {
 	for name, end := range map[string]http.HandlerFunc{
 		"ended":        func(http.ResponseWriter, *http.Request) {},

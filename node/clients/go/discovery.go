@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -29,6 +30,8 @@ type refreshState struct {
 	// source is the address that has reported a newer epoch, or empty.
 	source string
 	began  time.Time
+	// attempted is closed after the first fetch of the running goroutine.
+	attempted chan struct{}
 }
 
 // learn keeps what a response shows about the store.
@@ -69,6 +72,21 @@ func (s *sender) findMembers() {
 	}
 }
 
+// awaitMembers is like findMembers, but waits up to refreshInterval for the ring.
+func (s *sender) awaitMembers(ctx context.Context) {
+	s.findMembers()
+	s.servers.mutex.Lock()
+	attempted, isAwaited := s.servers.refresh.attempted, s.servers.ring == nil && s.servers.refresh.isRunning
+	s.servers.mutex.Unlock()
+	if isAwaited {
+		select {
+		case <-attempted:
+		case <-ctx.Done():
+		case <-time.After(refreshInterval):
+		}
+	}
+}
+
 // requestRefresh needs the mutex of the servers.
 func (s *sender) requestRefresh() {
 	refresh := &s.servers.refresh
@@ -77,12 +95,14 @@ func (s *sender) requestRefresh() {
 	}
 	refresh.isRequested = true
 	if !refresh.isRunning {
-		refresh.isRunning = true
-		go s.refreshWhileRequested(time.Until(refresh.began.Add(refreshInterval)))
+		refresh.isRunning, refresh.attempted = true, make(chan struct{})
+		go s.refreshWhileRequested(time.Until(refresh.began.Add(refreshInterval)), refresh.attempted)
 	}
 }
 
-func (s *sender) refreshWhileRequested(wait time.Duration) {
+func (s *sender) refreshWhileRequested(wait time.Duration, attempted chan struct{}) {
+	noteAttempt := sync.OnceFunc(func() { close(attempted) })
+	defer noteAttempt()
 	for ; ; wait = refreshInterval {
 		ctx := s.session.current()
 		if sleep(ctx, wait) == nil && ctx.Err() == nil {
@@ -92,6 +112,7 @@ func (s *sender) refreshWhileRequested(wait time.Duration) {
 					break
 				}
 			}
+			noteAttempt()
 			s.testAddresses(ctx)
 		}
 		if s.servers.endRefresh(s.session.current().Err() != nil) {

@@ -99,6 +99,9 @@ func (f *flight) run(s *sender) {
 	switch status := head.StatusCode; {
 	case status == http.StatusOK:
 		err = f.readLines(head)
+	case status == http.StatusTooManyRequests:
+		// A batch needs memory in the member, which a small single request does not.
+		f.settleRest(response{}, nil)
 	case appliesToItems(status):
 		// The status is enough if the body is incomplete.
 		body, _ := io.ReadAll(io.LimitReader(head.Body, maxLineBytes))
@@ -120,7 +123,7 @@ func (f *flight) run(s *sender) {
 // appliesToItems reports whether single requests would also have got this status of a whole batch.
 func appliesToItems(status int) bool {
 	return status >= 500 && status != http.StatusNotImplemented ||
-		status == http.StatusUnauthorized || status == http.StatusMisdirectedRequest || status == http.StatusTooManyRequests
+		status == http.StatusUnauthorized || status == http.StatusMisdirectedRequest
 }
 
 // dropUnwanted removes the items of the waiters that have left before there was a connection, because their callers assume that nothing was

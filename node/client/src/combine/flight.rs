@@ -60,6 +60,8 @@ impl Flight {
                     waiters.end_all(|| Outcome::Ended(Err(failure.clone())));
                 }
             }
+            // A batch needs memory in the member, which a small single request does not.
+            StatusCode::TOO_MANY_REQUESTS => waiters.end_all(|| Outcome::SendAlone),
             status if applies_to_items(status) => {
                 let collected = waiters.unless_gone(Limited::new(body, MAX_LINE_BYTES).collect()).await;
                 let body = collected.and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
@@ -78,9 +80,7 @@ impl Flight {
 
 /// Whether single requests would have got this status of a whole batch too.
 fn applies_to_items(status: StatusCode) -> bool {
-    use StatusCode as Code;
-    status.is_server_error()
-        || matches!(status, Code::UNAUTHORIZED | Code::MISDIRECTED_REQUEST | Code::TOO_MANY_REQUESTS)
+    status.is_server_error() || matches!(status, StatusCode::UNAUTHORIZED | StatusCode::MISDIRECTED_REQUEST)
 }
 
 impl Waiters {

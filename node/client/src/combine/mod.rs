@@ -18,7 +18,7 @@ mod convert;
 mod flight;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use annulus_api::batch::BatchItem;
 use annulus_types::key::MAX_BATCH_ITEMS;
 use http::header::USER_AGENT;
 use http::uri::Authority;
-use http::{HeaderValue, Method};
+use http::{HeaderValue, Method, StatusCode};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -38,6 +38,8 @@ use crate::transport::{Message, Reply, Transport};
 
 /// A batch with this size gets no further items.
 const FULL_BYTES: usize = 256 * 1024;
+/// Number of gets that travel alone after one has found a large value.
+const GETS_AFTER_LARGE_VALUE: usize = 256;
 /// Time for which an address that has rejected a batch gets single requests.
 const SINGLE_FOR: Duration = Duration::from_secs(60);
 
@@ -47,8 +49,8 @@ pub(crate) struct Combiner {
     transport: Transport,
     /// Number of attempts for single keys that have not ended.
     running: AtomicUsize,
-    /// Whether the last get has found a large value. The next one would probably be sent twice.
-    reads_large_values: AtomicBool,
+    /// Number of further gets that need a small value before gets are combined again. A large one would be sent twice.
+    single_gets: AtomicUsize,
     state: Arc<Mutex<State>>,
 }
 
@@ -74,12 +76,7 @@ pub(crate) struct Attempt<'a>(&'a Combiner);
 
 impl Combiner {
     pub(crate) fn new(transport: Transport) -> Self {
-        Self {
-            transport,
-            running: AtomicUsize::new(0),
-            reads_large_values: AtomicBool::new(false),
-            state: Arc::default(),
-        }
+        Self { transport, running: AtomicUsize::new(0), single_gets: AtomicUsize::new(0), state: Arc::default() }
     }
 
     /// Starts an attempt, if the message is for a single key.
@@ -151,7 +148,7 @@ impl Attempt<'_> {
     /// Whether the message may share a batch with another attempt.
     pub(crate) fn may_combine(&self, message: &Message) -> bool {
         let is_large = match message.method {
-            Method::GET => self.0.reads_large_values.load(Ordering::Relaxed),
+            Method::GET => self.0.single_gets.load(Ordering::Relaxed) > 0,
             _ => message.body.len() > MAX_VALUE_BYTES,
         };
         !is_large && self.0.running.load(Ordering::Relaxed) > 1
@@ -177,9 +174,10 @@ impl Attempt<'_> {
 
     /// Ends the attempt with its reply.
     pub(crate) fn end(self, message: &Message, reply: &Reply) {
-        if message.method == Method::GET {
+        if message.method == Method::GET && reply.status == StatusCode::OK {
             let is_large = reply.body.len() > MAX_VALUE_BYTES || reply.long_body.is_some();
-            self.0.reads_large_values.store(is_large, Ordering::Relaxed);
+            let next = |count: usize| if is_large { Some(GETS_AFTER_LARGE_VALUE) } else { count.checked_sub(1) };
+            _ = self.0.single_gets.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         }
     }
 }

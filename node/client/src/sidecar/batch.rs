@@ -16,13 +16,15 @@ use bytes::Bytes;
 use http::header::{ETAG, IF_MATCH, IF_NONE_MATCH, RETRY_AFTER, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, Version};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Collected};
+use hyper::body::Body;
 use percent_encoding::percent_encode;
 use serde_json::Value;
 
 use super::edge::Edge;
 use super::problem::{Kind, Problem};
 use super::{query, relay};
+use crate::long_body::LONG_BODY_BYTES;
 use crate::request::{PLAIN, SEGMENT};
 use crate::text::without_bom;
 
@@ -73,7 +75,11 @@ async fn run(shared: Arc<Shared>, index: usize, item: BatchItem) -> Bytes {
     let edge = &*shared.edge;
     let max_value_bytes = if let BatchItem::Get(get) = &item { get.max_value_bytes } else { None };
     let relayed = async {
-        let (parts, value) = shared.request(item)?.into_parts();
+        let (mut parts, value) = shared.request(item)?.into_parts();
+        // For this version, the relay reads a whole value into its memory quota. Otherwise it streams a long one, which is then omitted.
+        if max_value_bytes.is_none_or(|max| max > LONG_BODY_BYTES) {
+            parts.version = Version::HTTP_10;
+        }
         let (head, body) = match parts.method {
             Method::GET => relay::read(edge, Route::Key, parts).await?.into_parts(),
             _ => {
@@ -81,7 +87,6 @@ async fn run(shared: Arc<Shared>, index: usize, item: BatchItem) -> Bytes {
                 relay::write_value(edge, parts, value).await?.into_parts()
             }
         };
-        let body = body.collect().await.expect("the body is in memory").to_bytes();
         let text = |name| head.headers.get(name)?.to_str().ok();
         let result = BatchResult {
             version: text(ETAG).filter(|_| head.status.is_success()).and_then(|tag| tag.trim_matches('"').parse().ok()),
@@ -89,6 +94,10 @@ async fn run(shared: Arc<Shared>, index: usize, item: BatchItem) -> Bytes {
             retry_after_ms: text(RETRY_AFTER).and_then(|seconds| seconds.parse::<u64>().ok()?.checked_mul(1000)),
             ..BatchResult::new(index, head.status.as_u16())
         };
+        if body.size_hint().exact().is_none() && head.status == StatusCode::OK {
+            return Ok(batch::line(&BatchResult { value_omitted: true, ..result }));
+        }
+        let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
         match head.status {
             StatusCode::OK => batch::value_line(result, &body, max_value_bytes, &edge.resources.memory),
             _ => Ok(batch::line(&BatchResult { problem: serde_json::from_slice::<Value>(&body).ok(), ..result })),
@@ -145,8 +154,7 @@ impl Shared {
             (IDEMPOTENCY_KEY, item.idempotency_key),
             (IDEMPOTENCY_AGE, item.idempotency_age_ms.map(|ms| format!("{ms}ms"))),
         ];
-        // For this version, the relay reads a whole value into its memory quota.
-        let mut request = Request::builder().method(method).uri(path).version(Version::HTTP_10);
+        let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers.into_iter().filter_map(|(name, value)| Some((name, value?))) {
             request = request.header(name, value);
         }

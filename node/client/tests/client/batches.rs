@@ -82,6 +82,22 @@ async fn an_address_that_rejects_a_batch_gets_single_requests() {
 }
 
 #[tokio::test]
+async fn calls_travel_alone_if_a_member_has_no_memory_for_their_batch() {
+    let (fake, client) =
+        busy_client(vec![[answer(429), versioned(201, 7), versioned(201, 7)]; 2].concat(), false).await;
+    assert_eq!([two_puts(&client).await, two_puts(&client).await], [["7"; 2]; 2]);
+    assert_eq!(paths(&fake).iter().filter(|path| *path == "/v1/batch").count(), 2);
+}
+
+#[tokio::test]
+async fn blocked_operations_do_not_hold_back_the_rest_of_a_batch() {
+    let fake = Fake::start(vec![Turn::Hang; 32].into_iter().chain([versioned(201, 7)])).await;
+    let client = Client::builder([&fake.address]).deadline(Duration::from_secs(6)).build().unwrap();
+    let results = client.batch((0..33).map(|number| Operation::put(number.to_string(), "v"))).await;
+    assert!(matches!(results[32], Ok(Outcome::Put(_))), "{results:?}");
+}
+
+#[tokio::test]
 async fn a_store_without_batches_gets_single_requests() {
     let fake = Fake::start(vec![versioned(201, 7); 100]).await;
     let client = Client::builder([&fake.address]).build().unwrap();

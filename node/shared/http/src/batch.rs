@@ -53,6 +53,14 @@ pub fn admit(items: &Items, memory: &Memory, reservation: &mut Reservation) -> R
         let problem = Problem::new(Kind::InvalidJson, detail).with("field", "items");
         return Err(problem.with("limit", MAX_BATCH_ITEMS).with("found", items.count));
     }
+    let (limit, needed) = (memory.quota.limit(), reservation.amount() + items.count * ITEM_BYTES);
+    if needed > limit {
+        let server = memory.server;
+        let detail = format!(
+            "the batch needs {needed} bytes, and this {server} has {limit}; send fewer items; nothing was changed"
+        );
+        return Err(Problem::new(Kind::BodyTooLarge, detail).with("limit", limit));
+    }
     if reservation.grow(items.count * ITEM_BYTES) { Ok(()) } else { Err(memory.exhausted()) }
 }
 
