@@ -2,7 +2,7 @@
 
 import subprocess
 from collections import Counter
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
 # The options that simulate caches. Fixed sizes make the misses independent of the machine: size, ways and bytes of a line.
@@ -17,9 +17,6 @@ class Counts:
     system_calls: float
     # Misses of a simulated second-level cache.
     cache_misses: float
-
-    def without(self, other: "Counts", factor: float) -> "Counts":
-        return Counts(*(own - factor * others for own, others in zip(astuple(self), astuple(other), strict=True)))
 
 
 def command(output: Path, *options: str) -> list[str]:

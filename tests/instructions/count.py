@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints the instructions of each operation. Fails if the core needs over 3 % more than instructions.txt records.
+"""Prints the instructions of each operation. Fails if one needs over 3 % more than instructions.txt records.
 
 ANNULUS_REWRITE=1 records the current counts. docs/testing.md#instructions describes the method.
 """
@@ -20,13 +20,16 @@ ROOT = Path(__file__).resolve().parents[2]
 RECORD = Path(__file__).with_name("instructions.txt")
 TOLERANCE = 0.03
 CORE_LOADS = ("get", "put", "idempotent-put", "lock-and-unlock", "transaction")
-# The first command is that of the README, so that both use one build.
-BUILDS = (["--package=annulus"], ["--package=annulus", "--package=annulus-simulator", "--bin=annulus-work"])
+# The libraries are those of the README's build. The counts need the symbols of both programs.
+BUILDS = (
+    ["rustc", "--package=annulus", "--bin=annulus", "--", "-Cstrip=none"],
+    ["build", "--package=annulus", "--package=annulus-simulator", "--bin=annulus-work"],
+)
 
 
 def build() -> Path:
-    for arguments in BUILDS:
-        subprocess.run(["cargo", "build", "--quiet", "--release", "--no-default-features", *arguments], cwd=ROOT, check=True)
+    for command, *arguments in BUILDS:
+        subprocess.run(["cargo", command, "--quiet", "--release", "--no-default-features", *arguments], cwd=ROOT, check=True)
     return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
 
 
@@ -51,9 +54,9 @@ def measure(programs: Path, folder: Path, words: list[str], options: list[str]) 
 
     for load in (load for load in CORE_LOADS if is_wanted(f"core-{load}")):
         yield f"core-{load}", count_core(programs / "annulus-work", load, folder / load, options), folder / load
-    if any(is_wanted(f"member-{load}") for load in member.PLAIN | member.WITH_TOKEN):
-        for load, counts, profile in member.count(programs / "annulus", folder, options, lambda load: is_wanted(f"member-{load}")):
-            yield f"member-{load}", counts, profile
+    if any(is_wanted(f"edge-{load}") for load in member.PLAIN | member.WITH_TOKEN):
+        for load, counts, profile in member.count(programs / "annulus", folder, options, lambda load: is_wanted(f"edge-{load}")):
+            yield f"edge-{load}", counts, profile
 
 
 def main() -> int:
@@ -77,8 +80,7 @@ def main() -> int:
             change = counts.instructions / recorded[name] - 1 if name in recorded else float("inf")
             misses = f"{counts.cache_misses:14.1f}" if arguments.caches else ""
             print(f"{name:32} {counted[name]:12,} {change:+8.1%} {counts.system_calls:13.1f}{misses}", flush=True)
-            # The count of a whole member depends on its share of the CPU.
-            if name.startswith("core-") and change > TOLERANCE:
+            if change > TOLERANCE:
                 grown.append(name)
             if arguments.profiles:
                 arguments.profiles.mkdir(parents=True, exist_ok=True)

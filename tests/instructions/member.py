@@ -1,4 +1,4 @@
-"""Counts the whole process of a real member, while one client sends requests on one connection."""
+"""Counts the edge of a real member, while one client sends requests on one connection."""
 
 import http.client
 import json
@@ -10,7 +10,6 @@ import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +21,11 @@ OPERATIONS = 8 * KEYS
 # At a lower rate than 500 per second, each request is a sample for `top`. So their share does not depend on the machine.
 SECONDS_PER_REQUEST = 1 / 400
 PERIODS = 3
-IDLE_SECONDS = 1
 PATIENCE_SECONDS = 120
+# The function that polls the tasks of clients. Other threads and timers are outside it, and their work depends on the clock.
+EDGE = "<annulus_node::client_tasks::Sliced<F> as core::future::future::Future>::poll"
+# A client's task sometimes runs a round of the lane.
+ROUND = "annulus_node::runtime::rounds::Rounds::round"
 # No checkpoint starts, ticks are rare, and no request counts as slow.
 SETTINGS = {"LANES": "1", "ELECTION_TIMEOUT": "10s", "OVERLAY_MAX_AGE": "1d", "SLOW_REQUEST_THRESHOLD": "1m"}
 RULE = 'spec: {subjects: [{user: load}], allow: [{keys: "", can: [read, write]}]}'
@@ -101,12 +103,6 @@ def key_of(number: int) -> str:
     return f"bench-{number % KEYS:06}"
 
 
-@dataclass(frozen=True)
-class Period:
-    profile: Path
-    seconds: float
-
-
 class Member:
     """A store of one member and one partition."""
 
@@ -114,14 +110,18 @@ class Member:
         self._program, self._folder = program, folder
         self._client_address, self._admin_address, _ = self._addresses = addresses
         self._certificates, self._profile, self._dumps = folder / "certs", folder / "member", 0
-        self._dumped_at = time.monotonic()
         self._process: subprocess.Popen[bytes]
 
     def _run(self, *arguments: str, text: str = "") -> None:
         files = {"CA": "ca.crt", "CERT": "admin.crt", "CERT_KEY": "admin.key"}
         variables = {f"ANNULUS_{name}": str(self._certificates / file) for name, file in files.items()}
         variables["ANNULUS_ENDPOINT"] = f"https://{self._client_address}"
-        subprocess.run([self._program, *arguments], env=variables, input=text, text=True, check=True, capture_output=True)
+        result = subprocess.run([self._program, *arguments], env=variables, input=text, text=True, check=False, capture_output=True)
+        if result.returncode:
+            raise RuntimeError(f"`annulus {' '.join(arguments)}` has failed: {result.stderr}")
+
+    def _administer(self, *arguments: str, text: str = "") -> None:
+        self._run(*arguments, "--timeout=60s", text=text)
 
     @contextmanager
     def running(self, options: list[str]) -> Iterator[None]:
@@ -131,7 +131,7 @@ class Member:
         settings |= {name: str(self._certificates / file) for name, file in files.items()}
         settings |= {"NAME": "counted", "DATA": str(self._folder / "data")}
         variables = {"PATH": os.environ["PATH"], **{f"ANNULUS_{name}": value for name, value in settings.items()}}
-        command = [*callgrind.command(self._profile, *options), str(self._program), "node"]
+        command = [*callgrind.command(self._profile, *options, f"--toggle-collect={EDGE}"), str(self._program), "node"]
         with (self._folder / "log").open("w") as log, subprocess.Popen(command, env=variables, stdout=log, stderr=log) as process:
             try:
                 self._process = process
@@ -168,40 +168,27 @@ class Member:
     def require_tokens(self) -> Callable[[], Client]:
         """Returns a function that connects with TLS and a token."""
         token = self._folder / "token"
-        self._run("security", "set", "--tls-members=Required")
-        self._run("access", "apply", "--name=load", "-f", "-", text=RULE)
-        self._run("access", "token", "create", "load", "--file", str(token))
-        self._run("security", "set", "--clients=Authenticated", "--tls-clients=Required")
+        self._administer("security", "set", "--tls-members=Required")
+        self._administer("access", "apply", "--name=load", "-f", "-", text=RULE)
+        self._administer("access", "token", "create", "load", "--file", str(token))
+        self._administer("security", "set", "--clients=Authenticated", "--tls-clients=Required")
         context = ssl.create_default_context(cafile=self._certificates / "ca.crt")
         headers = {"Authorization": f"Bearer {token.read_text().strip()}"}
         return lambda: Client(http.client.HTTPSConnection(self._client_address, timeout=PATIENCE_SECONDS, context=context), headers)
 
-    def _period(self, action: Callable[[], None]) -> Period:
-        """Counts from the end of the last period to the end of the action."""
-        action()
+    def _profile_of(self, client: Client, load: Load, operations: int) -> Path:
+        for number in range(operations):
+            load(client, key_of(number))
         callgrind.control(self._process.pid, "dump")
-        start, self._dumped_at = self._dumped_at, time.monotonic()
         self._dumps += 1
-        return Period(self._profile.with_suffix(f".{self._dumps}"), self._dumped_at - start)
+        return self._profile.with_suffix(f".{self._dumps}")
 
     def count(self, client: Client, load: Load) -> tuple[callgrind.Counts, Path]:
-        """Returns the median period and its profile. The counts omit what the member's timers do in the same time without a load."""
-
-        def work(operations: int = OPERATIONS) -> None:
-            for number in range(operations):
-                load(client, key_of(number))
-
-        def rest() -> None:
-            time.sleep(IDLE_SECONDS)
-
-        self._period(lambda: work(2 * KEYS))
-        periods = [self._period(action) for action in (rest, *(work, rest) * PERIODS)]
-        totals = [callgrind.read(period.profile, OPERATIONS) for period in periods]
-        results = []
-        for loaded in range(1, len(periods), 2):
-            share = periods[loaded].seconds / (periods[loaded - 1].seconds + periods[loaded + 1].seconds)
-            results.append((totals[loaded].without(totals[loaded - 1], share).without(totals[loaded + 1], share), periods[loaded].profile))
-        return sorted(results, key=lambda result: result[0].instructions)[PERIODS // 2]
+        """Returns the counts and the profile of the period with the fewest instructions. A timer can only add some."""
+        self._profile_of(client, load, 2 * KEYS)
+        profiles = [self._profile_of(client, load, OPERATIONS) for _ in range(PERIODS)]
+        results = [(callgrind.read(profile, OPERATIONS, excluded=ROUND), profile) for profile in profiles]
+        return min(results, key=lambda result: result[0].instructions)
 
 
 def count(

@@ -389,6 +389,8 @@ pub(crate) const STEPS: &[Step] = &[
         name: "instructions",
         command: "python3 tests/instructions/count.py",
         needs: &[Tool::Python, Tool::Valgrind],
+        // At the lowest priority, a member under Valgrind misses its deadlines.
+        lane: Lane::Foreground,
         inputs: Some(Inputs { package: "annulus", paths: &["tests/instructions", "tests/simulator"] }),
         ..CHECK
     },
