@@ -256,11 +256,15 @@ impl Scenario {
         scenario.draw_damage(profile, rng);
         // A few small writes fill the smallest budget. With the largest, inputs wait only for checkpoints.
         scenario.proposed_bytes = scenario.proposed_bytes.max(*rng.pick(&[1 << 10, 8 << 10, 1 << 20, 1 << 20]));
-        if rng.chance(if profile == Profile::General { 500 } else { 250 }) {
-            scenario.read_us = Some(50..=*rng.pick(&[200, 2000, 10_000]));
-            scenario.cache_bytes = *rng.pick(&[0, 4 << 10, 16 << 10]);
-        }
+        scenario.draw_reads(profile, rng);
         scenario
+    }
+
+    fn draw_reads(&mut self, profile: Profile, rng: &mut Rng) {
+        if rng.chance(if profile == Profile::General { 500 } else { 250 }) {
+            self.read_us = Some(50..=*rng.pick(&[200, 2000, 10_000]));
+            self.cache_bytes = *rng.pick(&[0, 4 << 10, 16 << 10]);
+        }
     }
 
     /// Draws a scenario for a store that the real operator manages, with up to `slots` members. Faults are rare enough
