@@ -30,6 +30,8 @@ use crate::options::{DeleteOptions, GetOptions, Item, PutOptions, Written};
 
 /// Number of running operations at the start, and with a store that has no batches.
 const MIN_RUNNING: usize = 32;
+/// Number of running operations after a time without results.
+const STALLED_RUNNING: usize = MAX_BATCH_ITEMS;
 const MAX_RUNNING: usize = 8 * MAX_BATCH_ITEMS;
 /// Limit on the keys and values of the running operations, if there are more than [`MIN_RUNNING`].
 const MAX_RUNNING_BYTES: usize = 1 << 20;
@@ -147,7 +149,7 @@ pub(crate) async fn run_all(client: &Client, operations: Vec<Operation>) -> Vec<
         }
         let Ok(next) = timeout(MIN_STALL.max(client.deadline() / 8), pipeline.next()).await else {
             // The running operations may all be in an unavailable partition.
-            pipeline.window = (2 * pipeline.running.len()).clamp(MIN_RUNNING, MAX_RUNNING);
+            pipeline.window = pipeline.window.max(STALLED_RUNNING).min(pipeline.max_running());
             continue;
         };
         let Some((index, result)) = next else { break };
@@ -191,14 +193,13 @@ impl Pipeline {
         self.running_bytes -= bytes;
         let is_large = matches!(&result, Ok(Outcome::Get(Some(item))) if item.value.len() > MAX_VALUE_BYTES);
         let wanted = if took < SLOW && !is_large { self.window + 1 } else { self.window - 2 };
-        // A window that a stall has widened stays open.
-        self.window = wanted.clamp(MIN_RUNNING, self.max_running().max(self.window));
+        self.window = wanted.clamp(MIN_RUNNING, self.max_running());
         Some((index, result))
     }
 
     fn max_running(&self) -> usize {
         let directory = self.client.directory();
-        if directory.current().is_none_or(|table| !table.ring.has_batches()) || directory.combiner.was_rejected() {
+        if directory.current().is_none_or(|table| !table.ring.has_batches()) || directory.combiner.avoids_batches() {
             MIN_RUNNING
         } else if directory.uses_sidecar() {
             // A sidecar counts each item toward its limit on requests.

@@ -316,7 +316,7 @@ impl Call<'_> {
             }
         };
         if let (Some(attempt), Ok(reply)) = (of_key, &sent) {
-            attempt.end(&message, reply);
+            attempt.end(reply);
         }
         if is_suspicious(&message, &sent) {
             directory.suspect(table, to);

@@ -146,13 +146,14 @@ func (r *batchRun) stallTime() time.Duration {
 }
 
 func (r *batchRun) checkStall() {
+	limit := r.store.sender.runningLimit()
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	if r.running == 0 {
 		return
 	}
 	if awake()-r.responded >= r.stallTime() {
-		r.window = min(2*max(r.running, minRunning), maxRunning)
+		r.window = min(max(r.window, maxBatchItems), limit)
 		r.startItems()
 	}
 	r.stall.Reset(r.stallTime())
@@ -171,8 +172,7 @@ func (r *batchRun) finish(index int, began time.Duration, limit int) {
 	if hasFailed || ended-began >= slowItem || len(result.Value) > maxCombinedBytes {
 		change = -2
 	}
-	// A window that a stall has widened stays open.
-	r.window = min(max(r.window+change, minRunning), max(limit, r.window))
+	r.window = min(max(r.window+change, minRunning), limit)
 }
 
 // unsent returns the error of an item that has not started.
@@ -193,7 +193,7 @@ func (s *sender) runningLimit() int {
 	ring := s.servers.ring
 	s.servers.mutex.Unlock()
 	switch {
-	case ring == nil || !ring.hasBatches || s.combiner.wasRejected():
+	case ring == nil || !ring.hasBatches || s.combiner.wasRejected() || s.combiner.singleGets.Load() > 0:
 		return minRunning
 	case ring.isRelayed:
 		// A sidecar counts each item toward its limit on requests.

@@ -27,7 +27,7 @@ const (
 	maxCombinedBytes = 16 << 10
 	// fullBatchBytes is the size at which a batch gets no further items.
 	fullBatchBytes = 256 << 10
-	// getsAfterLargeValue is the number of gets that travel alone after one has found a large value.
+	// getsAfterLargeValue is the number of attempts during which gets travel alone, after one has found a large value.
 	getsAfterLargeValue = 256
 	// singleRequestTime is how long an address gets single requests after it has rejected a batch.
 	singleRequestTime = time.Minute
@@ -40,7 +40,7 @@ const (
 type combiner struct {
 	// running is the number of attempts for single keys that have not ended.
 	running atomic.Int32
-	// singleGets is the number of further gets that need a small value before gets are combined again. A large one would be sent twice.
+	// singleGets is the number of small responses that are needed before gets are combined again. A get of a large value would be sent twice.
 	singleGets atomic.Int32
 
 	// mutex also guards the flights and their waiters.
@@ -93,7 +93,7 @@ func (s *sender) sendCombined(ctx *callContext, op *operation, to target, limits
 	if answer == nil && err == nil {
 		answer, err = s.send(ctx, op, to, limits)
 	}
-	if isRead && err == nil && answer.status == http.StatusOK {
+	if err == nil && (answer.status < 300 || answer.status == http.StatusNotFound) {
 		if len(answer.body) > maxCombinedBytes {
 			c.singleGets.Store(getsAfterLargeValue)
 		} else if c.singleGets.Load() > 0 {

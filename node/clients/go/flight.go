@@ -173,6 +173,9 @@ func (f *flight) readLines(head *http.Response) error {
 				f.deliver(settled[first:])
 				return errUnreadableLine
 			}
+			if line.IsOmitted {
+				f.combiner.singleGets.Store(getsAfterLargeValue)
+			}
 			w := f.waiters[line.Index]
 			w.answer, w.isSettled, settled = line.response(head.Header), true, append(settled, w)
 		}

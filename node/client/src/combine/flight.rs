@@ -35,6 +35,8 @@ pub(super) struct Flight {
 pub(super) enum Outcome {
     /// Nothing was changed, and the attempt needs a single request.
     SendAlone,
+    /// The value of a get is large, and needs a single request.
+    ValueOmitted,
     Ended(Result<Reply, Failure>),
 }
 
@@ -123,7 +125,7 @@ impl Waiters {
     fn deliver(&mut self, result: BatchResult<'_>, head: &Parts, sent: BootInstant) -> Result<(), Failure> {
         let index = result.index;
         let outcome = match result.value_omitted {
-            true => Outcome::SendAlone,
+            true => Outcome::ValueOmitted,
             false => Outcome::Ended(Ok(convert::reply_of(result, &head.headers, sent).ok_or_else(unreadable)?)),
         };
         drop(self.0.get_mut(index).and_then(Option::take).ok_or_else(unreadable)?.send(outcome));

@@ -38,7 +38,7 @@ use crate::transport::{Message, Reply, Transport};
 
 /// A batch with this size gets no further items.
 const FULL_BYTES: usize = 256 * 1024;
-/// Number of gets that travel alone after one has found a large value.
+/// Number of attempts during which gets travel alone, after one has found a large value.
 const GETS_AFTER_LARGE_VALUE: usize = 256;
 /// Time for which an address that has rejected a batch gets single requests.
 const SINGLE_FOR: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ pub(crate) struct Combiner {
     transport: Transport,
     /// Number of attempts for single keys that have not ended.
     running: AtomicUsize,
-    /// Number of further gets that need a small value before gets are combined again. A large one would be sent twice.
+    /// Number of small replies that are needed before gets are combined again. A get of a large value would be sent twice.
     single_gets: AtomicUsize,
     state: Arc<Mutex<State>>,
 }
@@ -86,9 +86,10 @@ impl Combiner {
         Some(Attempt(self))
     }
 
-    /// Whether some address has recently rejected a batch.
-    pub(crate) fn was_rejected(&self) -> bool {
-        lock(&self.state).rejected_at.values().any(|at| at.elapsed() < SINGLE_FOR)
+    /// Whether a get has recently found a large value, or some address has rejected a batch.
+    pub(crate) fn avoids_batches(&self) -> bool {
+        self.single_gets.load(Ordering::Relaxed) > 0
+            || lock(&self.state).rejected_at.values().any(|at| at.elapsed() < SINGLE_FOR)
     }
 
     /// Adds an item to its queue, and returns the number of that queue. Returns `None` if the address gets no batches.
@@ -167,14 +168,18 @@ impl Attempt<'_> {
         self.0.flush(number);
         match outcome.await {
             Ok(Outcome::SendAlone) => None,
+            Ok(Outcome::ValueOmitted) => {
+                self.0.single_gets.store(GETS_AFTER_LARGE_VALUE, Ordering::Relaxed);
+                None
+            }
             Ok(Outcome::Ended(result)) => Some(result),
             Err(_) => Some(Err(Failure::Broken("the response to a batch has no result for this request".to_owned()))),
         }
     }
 
     /// Ends the attempt with its reply.
-    pub(crate) fn end(self, message: &Message, reply: &Reply) {
-        if message.method == Method::GET && reply.status == StatusCode::OK {
+    pub(crate) fn end(self, reply: &Reply) {
+        if reply.status.is_success() || reply.status == StatusCode::NOT_FOUND {
             let is_large = reply.body.len() > MAX_VALUE_BYTES || reply.long_body.is_some();
             let next = |count: usize| if is_large { Some(GETS_AFTER_LARGE_VALUE) } else { count.checked_sub(1) };
             _ = self.0.single_gets.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);

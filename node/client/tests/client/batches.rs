@@ -91,8 +91,11 @@ async fn calls_travel_alone_if_a_member_has_no_memory_for_their_batch() {
 
 #[tokio::test]
 async fn blocked_operations_do_not_hold_back_the_rest_of_a_batch() {
-    let fake = Fake::start(vec![Turn::Hang; 32].into_iter().chain([versioned(201, 7)])).await;
+    // The first of the 32 operations has its own request.
+    let fake = Fake::start([versioned(201, 6), Turn::Hang, Turn::Hang, versioned(201, 7)]).await;
+    fake.set_ring(ring(CLUSTER, 1, &[&fake.address], 0).replacen('{', "{\"batches\":true,", 1));
     let client = Client::builder([&fake.address]).deadline(Duration::from_secs(6)).build().unwrap();
+    client.put("finds the ring", "v").await.unwrap();
     let results = client.batch((0..33).map(|number| Operation::put(number.to_string(), "v"))).await;
     assert!(matches!(results[32], Ok(Outcome::Put(_))), "{results:?}");
 }
