@@ -73,7 +73,8 @@ class Batches(Scenarios):
         client = user.connect(user.together(self.start_sidecar).address)
         self.check_created(user, client.call("batch", items=creations(user, MANY, "x")))
         keys = [f"{user.prefix}large{number}" for number in range(3)]
-        self.store.write(dict.fromkeys(keys, "x" * 600_000))
+        for key in keys:
+            self.store.write({key: "x" * 600_000})
         results = client.call("batch", items=[{"op": "get", "key": key} for key in keys])
         self.assertEqual(results, [{"ok": client.call("get", key=key)} for key in keys])
 
