@@ -21,16 +21,18 @@ RECORD = Path(__file__).with_name("instructions.txt")
 TOLERANCE = 0.03
 CORE_LOADS = ("get", "put", "idempotent-put", "lock-and-unlock", "transaction")
 # The libraries are those of the README's build. The counts need the symbols of both programs.
-BUILDS = (
-    ["rustc", "--package=annulus", "--bin=annulus", "--", "-Cstrip=none"],
-    ["build", "--package=annulus", "--package=annulus-simulator", "--bin=annulus-work"],
-)
+BUILDS = {
+    "annulus": ["rustc", "--package=annulus", "--bin=annulus", "--", "-Cstrip=none"],
+    "annulus-work": ["build", "--package=annulus", "--package=annulus-simulator", "--bin=annulus-work"],
+}
 
 
-def build() -> Path:
-    for command, *arguments in BUILDS:
+def build(folder: Path) -> Path:
+    """Copies the programs into the folder, because a concurrent build can replace one with a file without symbols."""
+    for program, (command, *arguments) in BUILDS.items():
         subprocess.run(["cargo", command, "--quiet", "--release", "--no-default-features", *arguments], cwd=ROOT, check=True)
-    return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
+        shutil.copy(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release" / program, folder)
+    return folder
 
 
 def count_core(program: Path, load: str, profile: Path, options: list[str]) -> callgrind.Counts:
@@ -68,11 +70,12 @@ def main() -> int:
     arguments = parser.parse_args()
     if not shutil.which("valgrind"):
         parser.error("valgrind is not on the PATH. Install it with your package manager")
-    programs, rewrites = arguments.programs or build(), "ANNULUS_REWRITE" in os.environ
+    rewrites = "ANNULUS_REWRITE" in os.environ
     recorded = {name: int(count) for name, count in map(str.split, RECORD.read_text().splitlines())}
     counted, grown = {}, []
     print(f"{'operation':32} {'instructions':>12} {'change':>8} {'system calls':>13}" + "  cache misses" * arguments.caches)
     with tempfile.TemporaryDirectory(prefix="annulus-instructions-") as folder:
+        programs = arguments.programs or build(Path(folder))
         for name, counts, profile in measure(
             programs.resolve(), Path(folder), arguments.words, callgrind.CACHES if arguments.caches else []
         ):
