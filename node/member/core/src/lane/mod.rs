@@ -159,7 +159,7 @@ pub struct Lane<S> {
 struct InFlight {
     number: u64,
     gated: Vec<(MemberId, PeerMessage)>,
-    readies: Vec<(GroupId, Option<u64>)>,
+    last_entries: Vec<(GroupId, Option<LogPosition>)>,
 }
 
 impl<S: State> Lane<S> {
@@ -238,8 +238,7 @@ impl<S: State> Lane<S> {
     /// Adds a replica that exists on the disk only after this write.
     fn add_written(&mut self, recovered: Recovering, write: GroupWrite, life: Life, now: Instant) -> Result<(), Error> {
         let (group, round) = (write.group, self.number + 1);
-        self.round.writes.push(write);
-        self.round.readies.push((group, None));
+        self.round.add_write(write);
         self.add(recovered, life, now)?;
         self.replica_mut(group).expect("just added").begins_in(round);
         Ok(())
@@ -312,8 +311,7 @@ impl<S: State> Lane<S> {
         // Otherwise the router would keep sending requests to this member.
         self.round.leaders.push(LeaderChange { group, leader: None, term: replica.term() });
         let (write, tombstone_record) = replica.remove(&mut self.state);
-        self.round.writes.push(write);
-        self.round.readies.push((group, None));
+        self.round.add_write(write);
         self.tombstones.insert(group, tombstone_record);
     }
 
@@ -479,9 +477,9 @@ impl<S: State> Lane<S> {
 
     fn persisted(&mut self, durable: &Durable) {
         while let Some(done) = self.in_flight.pop_front_if(|round| round.number <= durable.round) {
-            for (group, ready) in done.readies {
+            for (group, last_entry) in done.last_entries {
                 if let Some(replica) = self.replicas[group.0 as usize].as_mut()
-                    && replica.persisted(done.number, ready)
+                    && replica.persisted(done.number, last_entry)
                 {
                     mark(&mut self.dirty, &mut self.is_dirty, group);
                 }
@@ -507,7 +505,7 @@ impl<S: State> Lane<S> {
             holds,
             cold: _,
             writes,
-            readies,
+            last_entries,
             leaders,
             moved: _,
             abandoned,
@@ -533,7 +531,7 @@ impl<S: State> Lane<S> {
             None
         } else {
             self.number = number;
-            self.in_flight.push_back(InFlight { number, gated, readies });
+            self.in_flight.push_back(InFlight { number, gated, last_entries });
             Some(Writes { round: number, groups: writes })
         };
         let mut outdated = std::mem::take(&mut self.outdated);

@@ -1,14 +1,15 @@
 //! The end of a round: moves Raft's `Ready` into the round, applies the committed entries, and lets the parts act on them.
 
 use annulus_types::id::{GroupId, MemberId};
-use raft::Ready;
 use raft::eraftpb::MessageType;
 
 use crate::bugs::{Bug, planted};
+use crate::group::LogPosition;
 use crate::message::is_sendable;
 use crate::replica::Replica;
 use crate::replica::checks::repair;
 use crate::replica::error::Error;
+use crate::replica::node::Ready;
 use crate::replica::records::machine::Applied;
 use crate::replica::round::{Context, LeaderChange};
 use crate::replica::slice::{Slice, Stopwatch};
@@ -31,7 +32,7 @@ impl Replica {
         let (mut applying, mut reading) = (Slice::new(stopwatch), Slice::new(stopwatch));
         let mut write = GroupWrite { staged: self.incoming_snapshot.take_staged(), ..GroupWrite::new(self.group()) };
         let mut written = !write.staged.is_empty();
-        let (mut last_ready, first_send) = (None, cx.round.sends.len());
+        let first_send = cx.round.sends.len();
         self.requests.propose_gathered(cx, &mut self.node, &self.records);
         self.records.begin_round();
         self.election.accept_pending_transfer(&mut self.node, &self.records);
@@ -39,14 +40,15 @@ impl Replica {
         loop {
             self.node.send_proposals();
             while self.node.has_ready() {
-                let mut ready = self.node.take_ready();
-                last_ready = Some(ready.number());
+                let ready = self.node.take_ready();
                 self.note_leadership(cx, &ready);
-                self.requests.confirm_reads(&mut ready);
-                written |= self.collect_write(cx, &mut ready, &mut write)?;
-                self.collect_messages(cx, &mut ready, written.then_some(&write));
+                self.requests.confirm_reads(&ready);
+                if ready.needs_write {
+                    self.collect_write(cx, &mut write)?;
+                    written = true;
+                }
                 self.records.add_committed(&ready);
-                self.node.advance(ready);
+                self.collect_messages(cx, ready, written.then_some(&write));
                 self.apply(cx, &mut applying)?;
             }
             // The backlog comes after the `Ready`, because that can have a snapshot which replaces it.
@@ -65,7 +67,9 @@ impl Replica {
             self.election.forget_pending_transfer();
         }
         self.watchers.end_round(cx, &self.node, &self.records);
-        self.node.finish_round(number, written.then_some(write), last_ready, cx.round);
+        if written {
+            self.node.add_write(number, write, cx.round);
+        }
         Ok(())
     }
 
@@ -92,10 +96,10 @@ impl Replica {
         Ok(())
     }
 
-    /// Marks all rounds up to `number` as durable. `ready` is the number of Raft's last `Ready` in that round. Returns
+    /// Marks all rounds up to `number` as durable. `last_entry` is this replica's last one in that round. Returns
     /// whether the replica needs a [`Self::drain`]. Usually it does not, because its entries are not committed yet.
-    pub fn persisted(&mut self, number: u64, ready: Option<u64>) -> bool {
-        self.node.persisted(number, ready)
+    pub fn persisted(&mut self, number: u64, last_entry: Option<LogPosition>) -> bool {
+        self.node.persisted(number, last_entry)
             && (self.node.has_ready()
                 || self.election.has_pending_transfer()
                 || self.group() == GroupId::MAP
@@ -119,26 +123,22 @@ impl Replica {
         if self.leader().is_some() {
             self.records.follow_clock_of_term(cx.now, &self.node);
         }
-        if ready.ss().is_some() {
+        if ready.has_new_role {
             cx.round.leaders.push(LeaderChange { group: self.group(), leader: self.leader(), term: self.term() });
         }
     }
 
-    /// Moves the data to persist from `ready` to `write`. Returns whether there was any.
-    fn collect_write(&mut self, cx: &mut Context, ready: &mut Ready, write: &mut GroupWrite) -> Result<bool, Error> {
-        if !ready.must_sync() {
-            // A new commit index alone needs no write, because the leader resends it after a restart.
-            return Ok(false);
-        }
-        if let Some(installed) = self.incoming_snapshot.accepted(&self.records, ready) {
+    /// Moves the data to persist from Raft to `write`.
+    fn collect_write(&mut self, cx: &mut Context, write: &mut GroupWrite) -> Result<(), Error> {
+        if let Some(installed) = self.incoming_snapshot.accepted(&self.node, &self.records) {
             self.install(cx, &installed)?;
             cx.round.map_changed |= self.node.group() == GroupId::MAP;
             write.installed = Some(installed);
             // The snapshot replaces all earlier entries.
             write.entries.clear();
         }
-        self.node.append(ready, write);
-        Ok(true)
+        self.node.append(write);
+        Ok(())
     }
 
     /// Makes the staged records the current state, after Raft has accepted the snapshot.
@@ -158,22 +158,24 @@ impl Replica {
     /// A heartbeat response does not wait for entries or a vote, because a slow disk would then end the lease and the quorum of its
     /// leader. It only promises not to vote, and a replica keeps that promise after a restart. It does wait for a snapshot, because it ends
     /// a repair.
-    fn collect_messages(&mut self, cx: &mut Context, ready: &mut Ready, write: Option<&GroupWrite>) {
-        for message in ready.take_messages() {
-            if message.get_msg_type() == MessageType::MsgSnapshot {
+    fn collect_messages(&mut self, cx: &mut Context, ready: Ready, write: Option<&GroupWrite>) {
+        let (gates, gates_all) = match ready.is_of_leader {
+            true => (self.node.may_forget_term(), true),
+            false => (
+                (write.is_some() || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync),
+                write.is_some_and(GroupWrite::has_snapshot) || self.node.has_undurable_base(),
+            ),
+        };
+        for message in ready.messages {
+            let kind = message.get_msg_type();
+            // A leader that has stepped down in this round sends no snapshot.
+            if kind == MessageType::MsgSnapshot && ready.is_of_leader {
                 self.outgoing_snapshots.queue(cx, MemberId::new(message.to).expect("Raft sends to members"));
-            } else if is_sendable(message.get_msg_type()) {
-                let send = self.complete_message(cx.now, message);
-                if self.node.may_forget_term() { cx.round.gated.push(send) } else { cx.round.sends.push(send) }
+            } else if is_sendable(kind) {
+                let waits = gates && (gates_all || kind != MessageType::MsgHeartbeatResponse);
+                let queue = if waits { &mut cx.round.gated } else { &mut cx.round.sends };
+                queue.push(self.complete_message(cx.now, message));
             }
-        }
-        let gates_all = write.is_some_and(GroupWrite::has_snapshot) || self.node.has_undurable_base();
-        let gated = (write.is_some() || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync);
-        // Drop snapshot messages of a leader that stepped down in this round.
-        for message in ready.take_persisted_messages().into_iter().filter(|m| is_sendable(m.get_msg_type())) {
-            let waits = gated && (gates_all || message.get_msg_type() != MessageType::MsgHeartbeatResponse);
-            let send = self.complete_message(cx.now, message);
-            if waits { cx.round.gated.push(send) } else { cx.round.sends.push(send) }
         }
     }
 

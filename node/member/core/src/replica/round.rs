@@ -5,6 +5,7 @@ use std::sync::Arc;
 use annulus_types::id::{GroupId, MemberId, RequestId};
 
 use crate::fetch::{Background, Fetch};
+use crate::group::LogPosition;
 use crate::message::PeerMessage;
 use crate::partition::txn;
 use crate::phases::Hold;
@@ -61,8 +62,8 @@ pub struct Round {
     pub(crate) holds: Vec<(RequestId, Hold)>,
     pub(crate) cold: Vec<ColdRequest>,
     pub(crate) writes: Vec<GroupWrite>,
-    /// The number of Raft's `Ready` for each group that wrote.
-    pub(crate) readies: Vec<(GroupId, Option<u64>)>,
+    /// Each group that wrote, with its last new entry.
+    pub(crate) last_entries: Vec<(GroupId, Option<LogPosition>)>,
     pub(crate) leaders: Vec<LeaderChange>,
     /// Groups whose new configuration must be reported to the map group.
     pub(crate) moved: Vec<GroupId>,
@@ -89,6 +90,12 @@ pub struct Round {
 }
 
 impl Round {
+    pub(crate) fn add_write(&mut self, write: GroupWrite) {
+        let last = write.entries.last().map(|entry| LogPosition { index: entry.index, term: entry.term });
+        self.last_entries.push((write.group, last));
+        self.writes.push(write);
+    }
+
     pub(crate) fn reply(&mut self, request: RequestId, reply: Reply) {
         self.replies.push((request, reply));
     }
@@ -116,7 +123,7 @@ impl Round {
         self.sends.reserve(2 * groups);
         self.gated.reserve(groups);
         self.writes.reserve(groups);
-        self.readies.reserve(groups);
+        self.last_entries.reserve(groups);
         self.replies.reserve(groups);
         self.recorded.reserve(groups);
     }

@@ -5,6 +5,7 @@
 
 mod catch_up;
 pub mod log;
+mod output;
 mod stored_log;
 mod timeout;
 pub mod validate;
@@ -15,21 +16,23 @@ use std::time::Duration;
 use annulus_types::id::{GroupId, MemberId};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType};
-use raft::{Progress, Raft, RawNode, Ready, SnapshotStatus, StateRole};
+use raft::{Progress, Raft, RawNode, SnapshotStatus, StateRole};
 
-use crate::bugs::{Bug, planted};
 use crate::group::{Configuration, LogPosition, Step, Tombstone};
 use crate::health::{Rank, Ranking};
 use crate::map::Map;
 use crate::replica::disk_state::DiskState;
 use crate::replica::error::Error;
 use crate::replica::node::log::Log;
+use crate::replica::node::output::Taken;
 use crate::replica::node::timeout::Timeout;
 use crate::replica::round::Round;
 use crate::replica::settings::{
     ELECTION_TICKS, FIRST_CANDIDACY_TICK, HEARTBEAT_TICKS, LAST_CANDIDACY_TICK, LAST_RANK, Settings,
 };
 use crate::replica::write::GroupWrite;
+
+pub use output::Ready;
 
 /// Entries of this size are sent without waiting for the end of the round. It is below the size limit of a message.
 const SEND_AT_BYTES: usize = 64 * 1024;
@@ -39,6 +42,7 @@ pub struct Node {
     group: GroupId,
     settings: Settings,
     raw: RawNode<Log>,
+    taken: Taken,
     timeout: Timeout,
     /// Last term in which this replica led and aligned its heartbeats.
     aligned_in: u64,
@@ -71,7 +75,6 @@ fn raft_config(settings: &Settings, applied: u64) -> raft::Config {
         // Followers learn the commit index with the next entry or heartbeat, which saves a message. See `watchers` for the exception.
         skip_bcast_commit: true,
         max_uncommitted_size: settings.max_uncommitted_bytes,
-        max_committed_size_per_ready: 4 * 1024 * 1024,
         ..raft::Config::default()
     }
 }
@@ -86,6 +89,7 @@ impl Node {
         let mut node = Self {
             group,
             settings,
+            taken: Taken::new(&raw.raft, config.applied),
             raw,
             timeout: Timeout::default(),
             aligned_in: 0,
@@ -497,63 +501,22 @@ impl Node {
         self.created_in_round = round;
     }
 
-    /// Whether Raft has writes, messages or committed entries.
-    pub fn has_ready(&self) -> bool {
-        self.raw.has_ready()
-    }
-
-    /// Takes Raft's output. It must be passed to [`Self::advance`] before the next call.
-    pub fn take_ready(&mut self) -> Ready {
-        let ready = self.raw.ready();
-        if let Some(hard_state) = ready.hs() {
-            self.log_mut().set_hard_state(hard_state.clone());
-        }
-        ready
-    }
-
-    /// Adds the entries of `ready` to the log. Adds them to `write` too, with the term and the vote.
-    pub fn append(&mut self, ready: &mut Ready, write: &mut GroupWrite) {
-        if !planted(Bug::VoteNotPersisted) {
-            write.hard_state = Some(self.log().hard_state().clone());
-        }
-        let entries = ready.take_entries();
-        let appended = self.log_mut().append(entries.iter().cloned());
-        appended.expect("Raft appends contiguous entries");
-        if write.entries.is_empty() {
-            write.entries = entries;
-        } else {
-            write.entries.extend(entries);
-        }
-    }
-
-    /// Lets Raft continue, although the writes of `ready` are not durable yet.
-    pub fn advance(&mut self, ready: Ready) {
-        self.raw.advance_append_async(ready);
-    }
-
-    /// Adds the group's write to round `number`, if it has one. `last_ready` is the number of Raft's last `Ready` in that round.
-    pub fn finish_round(&mut self, number: u64, write: Option<GroupWrite>, last_ready: Option<u64>, round: &mut Round) {
-        if let Some(write) = write {
-            self.undurable = Some(number);
-            self.undurable_base = write.has_snapshot().then_some(number).or(self.undurable_base);
-            round.writes.push(write);
-            round.readies.push((self.group, last_ready));
-        } else if let (None, Some(ready)) = (self.undurable, last_ready) {
-            // Report the `Ready` as persisted although it had no writes. Otherwise Raft keeps a record of each one.
-            self.raw.on_persist_ready(ready);
-        }
+    /// Adds the group's write to round `number`.
+    pub fn add_write(&mut self, number: u64, write: GroupWrite, round: &mut Round) {
+        self.undurable = Some(number);
+        self.undurable_base = write.has_snapshot().then_some(number).or(self.undurable_base);
+        round.add_write(write);
     }
 
     /// Marks all rounds up to `number` as durable. Returns `false` for a round of this replica's predecessor.
-    pub fn persisted(&mut self, number: u64, ready: Option<u64>) -> bool {
+    pub fn persisted(&mut self, number: u64, last_entry: Option<LogPosition>) -> bool {
         if number < self.created_in_round {
             return false;
         }
         self.undurable.take_if(|round| *round <= number);
         self.undurable_base.take_if(|round| *round <= number);
-        if let Some(ready) = ready {
-            self.raw.on_persist_ready(ready);
-            self.reseed();
+        if let Some(LogPosition { index, term }) = last_entry {
+            self.raw.raft.on_persist_entries(index, term);
         }
         true
     }

@@ -22,7 +22,7 @@
 use std::time::Duration;
 
 use annulus_types::id::MemberId;
-use raft::eraftpb::{Entry, MessageType};
+use raft::eraftpb::MessageType;
 
 use crate::message::{Body, PeerMessage};
 use crate::partition::Partition;
@@ -51,8 +51,8 @@ impl Backlog {
         self.has_expanded_in_round = false;
     }
 
-    pub(super) fn add(&mut self, committed: &[Entry]) {
-        self.last_index = committed.last().map_or(self.last_index, |entry| entry.index);
+    pub(super) fn extend_to(&mut self, index: u64) {
+        self.last_index = index;
     }
 
     /// The last committed entry that Raft has released.

@@ -11,8 +11,6 @@ pub mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::Ready;
-
 use crate::bugs::{Bug, planted};
 use crate::fetch::Fetch;
 use crate::group::LogPosition;
@@ -21,7 +19,7 @@ use crate::partition::{Command, Entry, Partition, Rules, check, txn};
 use crate::recovery::JUMP;
 use crate::replica::disk_state::DiskState;
 use crate::replica::error::Error;
-use crate::replica::node::Node;
+use crate::replica::node::{Node, Ready};
 use crate::replica::records::backlog::Backlog;
 use crate::replica::records::damage::Damage;
 use crate::replica::records::machine::{Applied, Machine};
@@ -287,7 +285,9 @@ impl Records {
 
     /// Adds the committed entries of `ready` to the backlog.
     pub fn add_committed(&mut self, ready: &Ready) {
-        self.backlog.add(ready.committed_entries());
+        if let Some(index) = ready.released {
+            self.backlog.extend_to(index);
+        }
     }
 
     /// Whether committed entries wait to be applied. A damaged replica skips them, because the snapshot of its repair includes them.

@@ -18,7 +18,6 @@ mod write_pause;
 use std::time::Duration;
 
 use annulus_types::id::RequestId;
-use raft::Ready;
 
 use crate::bugs::{Bug, planted};
 use crate::fetch::{Background, from_memory};
@@ -28,7 +27,7 @@ use crate::partition::moment::{self, Response};
 use crate::partition::{Change, Command, Outcome, Rules, Write, check, keyspace, lock, txn};
 use crate::replica::error::Error;
 use crate::replica::leadership::Leadership;
-use crate::replica::node::Node;
+use crate::replica::node::{Node, Ready};
 use crate::replica::records::machine::{Applied, Machine};
 use crate::replica::records::{AppliedEntry, Records};
 use crate::replica::replies;
@@ -170,8 +169,8 @@ impl Requests {
     }
 
     /// Takes the confirmations of reads from `ready`.
-    pub fn confirm_reads(&mut self, ready: &mut Ready) {
-        for read in ready.take_read_states() {
+    pub fn confirm_reads(&mut self, ready: &Ready) {
+        for read in &ready.confirmed_reads {
             self.reads.confirm(&read.request_ctx, read.index);
         }
     }

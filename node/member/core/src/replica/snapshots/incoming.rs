@@ -1,7 +1,6 @@
 //! The snapshot that a follower receives. Its records are staged in the group's next table.
 
 use annulus_types::id::MemberId;
-use raft::Ready;
 use raft::eraftpb::{ConfState, Message, MessageType};
 
 use crate::bugs::{Bug, planted};
@@ -37,9 +36,9 @@ impl Incoming {
         std::mem::take(&mut self.staged)
     }
 
-    /// Describes the snapshot in `ready`, if Raft has accepted one.
-    pub fn accepted(&self, records: &Records, ready: &Ready) -> Option<Installed> {
-        let metadata = Some(ready.snapshot()).filter(|snapshot| !snapshot.is_empty())?.get_metadata();
+    /// Describes the snapshot, if Raft has accepted one.
+    pub fn accepted(&self, node: &Node, records: &Records) -> Option<Installed> {
+        let metadata = node.accepted_snapshot()?;
         Some(Installed {
             generation: records.next_table().generation,
             position: LogPosition { index: metadata.index, term: metadata.term },
