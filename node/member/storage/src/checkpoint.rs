@@ -163,7 +163,7 @@ impl Checkpointer {
             let Some(filter) = self.tables.get(stored.table).and_then(|earlier| earlier.prefixes.get()) else {
                 continue;
             };
-            let changes = overlay.tables.get(&stored.table).into_iter().flat_map(|changes| &changes.records);
+            let changes = overlay.tables.get(stored.table).into_iter().flat_map(|changes| &changes.records);
             let keys = changes.filter(|(_, value)| value.is_some()).map(|(key, _)| &key.bytes()[..]);
             if filter.add_puts(&self.store.cache, keys, stored.records()) {
                 stored.prefixes.get_or_init(|| Arc::clone(filter));

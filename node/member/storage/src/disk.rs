@@ -8,6 +8,7 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
+use std::sync::LazyLock;
 
 /// The file operations of a volume.
 pub trait Disk: Any + Debug + Send + Sync {
@@ -102,12 +103,12 @@ pub trait DiskFile: Debug + Send + Sync {
 /// Writes zeros over a part of a file.
 pub(super) fn write_zeros<F: DiskFile + ?Sized>(file: &F, from: u64, to: u64) -> io::Result<()> {
     const CHUNK: u64 = 1 << 20;
+    static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; CHUNK as usize]);
     let chunk = |from: u64| usize::try_from(to.saturating_sub(from).min(CHUNK)).expect("a chunk fits into memory");
-    let zeros = vec![0; chunk(from)];
     let mut place = from;
     while place < to {
         let length = chunk(place);
-        file.write_at(place, &zeros[..length])?;
+        file.write_at(place, &ZEROS[..length])?;
         place += length as u64;
     }
     Ok(())

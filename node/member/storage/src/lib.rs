@@ -66,6 +66,7 @@ mod state;
 mod store;
 mod store_file;
 mod stored_table;
+mod table_map;
 mod table_names;
 mod tables;
 #[cfg(test)]

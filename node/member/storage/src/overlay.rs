@@ -19,6 +19,7 @@ use bytes::Bytes;
 use super::attempt::Attempt;
 use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
 use super::stored_table::StoredTable;
+use super::table_map::TableMap;
 use super::tables::Tables;
 
 /// Memory overhead of a record: two handles, their reference counts, the key's prefix and a share of the tree's nodes.
@@ -56,7 +57,7 @@ pub(super) struct OverlayTable {
 /// The changes to all tables.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
-    pub(super) tables: BTreeMap<TableId, OverlayTable>,
+    pub(super) tables: TableMap<OverlayTable>,
     size: Size,
 }
 
@@ -84,7 +85,7 @@ impl Overlay {
 
     /// Whether the stored records of a table are gone.
     pub(super) fn is_cleared(&self, table: TableId) -> bool {
-        self.tables.get(&table).is_some_and(|changes| changes.cleared)
+        self.tables.get(table).is_some_and(|changes| changes.cleared)
     }
 
     /// Returns the overlay's size in memory.
@@ -158,12 +159,8 @@ impl Overlay {
     }
 }
 
-fn table_mut<'a>(
-    tables: &'a mut BTreeMap<TableId, OverlayTable>,
-    size: &mut Size,
-    table: TableId,
-) -> &'a mut OverlayTable {
-    tables.entry(table).or_insert_with(|| {
+fn table_mut<'a>(tables: &'a mut TableMap<OverlayTable>, size: &mut Size, table: TableId) -> &'a mut OverlayTable {
+    tables.get_or_insert_with(table, || {
         size.bytes += TABLE_OVERHEAD_BYTES;
         OverlayTable::default()
     })

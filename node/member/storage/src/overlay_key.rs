@@ -84,7 +84,12 @@ impl Lookup for BorrowedKey<'_> {
 
 #[inline]
 fn compare<A: Lookup + ?Sized, B: Lookup + ?Sized>(a: &A, b: &B) -> Ordering {
-    a.prefix().cmp(b.prefix()).then_with(|| a.bytes().cmp(b.bytes()))
+    match a.prefix().iter().zip(b.prefix()).find(|(a, b)| a != b) {
+        Some((a, b)) => a.cmp(b),
+        // A key that fits into the prefix is the start of the other one.
+        None if a.bytes().len().min(b.bytes().len()) <= size_of::<Prefix>() => a.bytes().len().cmp(&b.bytes().len()),
+        None => a.bytes().cmp(b.bytes()),
+    }
 }
 
 impl Ord for OverlayKey {

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hashbrown::HashTable;
 
 use super::page::{Layout, PAGE_BYTES, Page};
+use super::table_map::spread;
 
 /// Each shard has its own lock, so a thread that loses its CPU rarely delays the lane.
 const MAX_SHARDS: usize = 64;
@@ -207,6 +208,5 @@ impl Shard {
 }
 
 fn hash(offset: u64) -> u64 {
-    let product = (offset / PAGE_BYTES).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    product ^ product >> 32
+    spread(offset / PAGE_BYTES)
 }

@@ -117,8 +117,8 @@ impl LaneState {
     }
 
     fn frozen_view(&self, table: TableId, reads_disk: bool) -> Box<dyn View> {
-        let (active, stored) = (self.active.tables.get(&table).cloned(), self.stored.get(table).cloned());
-        let frozen = self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&table)).cloned();
+        let (active, stored) = (self.active.tables.get(table).cloned(), self.stored.get(table).cloned());
+        let frozen = self.frozen.as_ref().and_then(|frozen| frozen.tables.get(table)).cloned();
         Box::new(FrozenView {
             active,
             frozen,
@@ -136,8 +136,8 @@ impl LaneState {
 
     fn layers(&self, table: TableId) -> Layers<'_> {
         let mut layers = Layers::new(
-            self.active.tables.get(&table),
-            self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&table)),
+            self.active.tables.get(table),
+            self.frozen.as_ref().and_then(|frozen| frozen.tables.get(table)),
             self.stored.get(table).map(AsRef::as_ref),
             &self.attempt,
         );

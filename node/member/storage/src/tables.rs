@@ -14,6 +14,7 @@ use super::runs::{Runs, Span};
 use super::store::Formats;
 use super::store_file::{Damage, StoreFile};
 use super::stored_table::StoredTable;
+use super::table_map::TableMap;
 use super::table_names::{parse_run_name, parse_table_name};
 use super::tree::Definition;
 
@@ -23,7 +24,7 @@ pub(super) type Damages = BTreeMap<TableId, Damage>;
 /// All tables as of one checkpoint, each opened once.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tables {
-    tables: BTreeMap<TableId, Arc<StoredTable>>,
+    tables: TableMap<Arc<StoredTable>>,
     /// Length of the file.
     pub(super) bytes: u64,
     pub(super) used: Formats,
@@ -77,20 +78,19 @@ impl Tables {
             let trees = runs.remove(&table).into_iter().flatten().map(|(span, definition)| (span, tree(definition)));
             let runs = Runs::new(trees, self.get(table).map(|earlier| &earlier.runs), limits.dead_keys);
             next.most_runs = next.most_runs.max(runs.list.len() as u64);
-            next.tables.insert(
-                table,
-                Arc::new(StoredTable { table, tree: tree(definition), runs, prefixes: OnceLock::new() }),
-            );
+            next.tables.get_or_insert_with(table, || {
+                Arc::new(StoredTable { table, tree: tree(definition), runs, prefixes: OnceLock::new() })
+            });
         }
         next.verify_own().map(|()| next)
     }
 
     pub(super) fn get(&self, table: TableId) -> Option<&Arc<StoredTable>> {
-        self.tables.get(&table)
+        self.tables.get(table)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &StoredTable> {
-        self.tables.values().map(AsRef::as_ref)
+        self.tables.sorted().map(|(_, stored)| &**stored)
     }
 
     /// Returns the tables that have runs and no damage.
@@ -100,7 +100,7 @@ impl Tables {
 
     /// Reads the lane's own tables, which no check reads. No other member has a copy of them, so their damage is an error.
     fn verify_own(&self) -> Result<()> {
-        for table in self.tables.values().filter(|stored| stored.table.is_of_lane()) {
+        for table in self.all().filter(|stored| stored.table.is_of_lane()) {
             let Err(error) = table.range_on_disk(&[], &mut |_, _| ControlFlow::Continue(())) else { continue };
             let file = table.tree.store.path.clone();
             return Err(match table.damage() {

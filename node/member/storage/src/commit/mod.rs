@@ -136,8 +136,8 @@ impl<'a> Commit<'a> {
 
     fn remove_cleared(&self, writer: &Writer) -> Result<(), Error> {
         let mut evidence = Vec::new();
-        for (table, changes) in self.overlay.tables.iter().filter(|(_, changes)| changes.cleared) {
-            let Some(stored) = self.tables.get(*table) else { continue };
+        for (table, changes) in self.overlay.tables.sorted().filter(|(_, changes)| changes.cleared) {
+            let Some(stored) = self.tables.get(table) else { continue };
             let is_evidence = !table.is_log() && (changes.is_set_aside || stored.damage().is_some());
             if is_evidence && evidence.is_empty() && !self.spare.is_short {
                 evidence.extend(stored.names());
@@ -175,7 +175,7 @@ impl<'a> Commit<'a> {
         'a: 'c,
     {
         let mut all =
-            BTreeMap::from_iter(self.overlay.tables.iter().map(|(table, changes)| (*table, Change::all_of(changes))));
+            BTreeMap::from_iter(self.overlay.tables.sorted().map(|(table, changes)| (table, Change::all_of(changes))));
         for (table, keys) in dead {
             let changes = all.entry(*table).or_default();
             changes.extend(keys.iter().map(|key| Change { key, value: None }));
