@@ -198,8 +198,10 @@ impl JointCodec<Message, u64> for StampedMessage {
             present |= u16::from(extra) << (numbers.len() + bit);
         }
         writer.u16(present);
-        for number in numbers.into_iter().filter(|number| *number != 0) {
-            writer.u64(number);
+        for number in &numbers {
+            if *number != 0 {
+                writer.u64(*number);
+            }
         }
         if !message.entries.is_empty() {
             writer.list(&message.entries, Entry::write);

@@ -19,7 +19,8 @@
 //!
 //! Many clients retry at once. Immediate rejections would then take the CPU time that the other requests need.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use crate::bugs::{Bug, planted};
@@ -83,7 +84,7 @@ struct Turns<K, V> {
     /// Each user with its total cost.
     users: BTreeMap<K, (Duration, V)>,
     /// Those that wait.
-    order: BTreeSet<(Duration, K)>,
+    order: BinaryHeap<Reverse<(Duration, K)>>,
     /// The highest total cost at which a user was served. A user that was idle continues from here.
     clock: Duration,
 }
@@ -215,9 +216,9 @@ impl<T> FairQueue<T> {
     }
 }
 
-impl<K, V> Default for Turns<K, V> {
+impl<K: Ord, V> Default for Turns<K, V> {
     fn default() -> Self {
-        Self { users: BTreeMap::new(), order: BTreeSet::new(), clock: URGENT_LEAD }
+        Self { users: BTreeMap::new(), order: BinaryHeap::new(), clock: URGENT_LEAD }
     }
 }
 
@@ -227,30 +228,30 @@ impl<K: User, V: Contents> Turns<K, V> {
         let (used, contents) = self.users.entry(user).or_default();
         if contents.is_empty() {
             *used = (self.clock - lead).max(*used);
-            self.order.insert((*used, user));
+            self.order.push(Reverse((*used, user)));
         }
         contents
     }
 
     fn first(&self) -> Option<&V> {
-        self.order.first().map(|(_, user)| &self.users[user].1)
+        self.order.peek().map(|Reverse((_, user))| &self.users[user].1)
     }
 
     fn turn<U>(&mut self, serve: impl FnOnce(&mut V) -> (U, Duration)) -> (U, Duration) {
-        let (_, user) = self.order.pop_first().expect("a user waits");
+        let Reverse((_, user)) = self.order.pop().expect("a user waits");
         let (used, contents) = self.users.get_mut(&user).expect("each user in the order is known");
         let (result, cost) = serve(contents);
         self.clock = self.clock.max(*used);
         *used += cost / user.weight();
         if !contents.is_empty() {
-            self.order.insert((*used, user));
+            self.order.push(Reverse((*used, user)));
         }
         (result, cost)
     }
 
     /// Lets `edit` remove requests.
     fn edit_waiting(&mut self, mut edit: impl FnMut(&mut V)) {
-        self.order.retain(|(_, user)| {
+        self.order.retain(|Reverse((_, user))| {
             let (_, contents) = self.users.get_mut(user).expect("each user in the order is known");
             edit(contents);
             !contents.is_empty()
@@ -274,7 +275,7 @@ impl User for Sender {
     }
 }
 
-impl<K, V> Contents for Turns<K, V> {
+impl<K: Ord, V> Contents for Turns<K, V> {
     fn is_empty(&self) -> bool {
         self.order.is_empty()
     }

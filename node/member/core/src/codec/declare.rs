@@ -104,10 +104,12 @@ macro_rules! encodings {
 
     // The methods for each kind of declaration. `This` is the type of the values.
     (@struct $($field:ident $(& $second:ident)?: $codec:ty $(where $check:expr)?),+ $(,)?) => {
+        #[inline]
         fn write(writer: &mut $crate::codec::Writer, This { $($field $(, $second)?),+ }: &This) {
             $(encodings!(@write writer, $codec, $field $(, $second)?);)+
         }
 
+        #[inline]
         fn read(reader: &mut $crate::codec::Reader) -> $crate::codec::Result<This> {
             $(encodings!(@read reader, $codec, $field $(, $second)? $(=> $check)?);)+
             Ok(This { $($field $(, $second)?),+ })
@@ -120,6 +122,7 @@ macro_rules! encodings {
         $(if $guard:expr)?
     ),+ $(,)? $(; reserved $reserved:pat)?) => {
         #[deny(unreachable_patterns)]
+        #[inline]
         fn write(writer: &mut $crate::codec::Writer, value: &This) {
             match value {
                 $(encodings!(@variant $variant $({ $($field $(, $second)?),+ })? $(($($item),+))?) $(if $guard)? => {
@@ -131,6 +134,7 @@ macro_rules! encodings {
         }
 
         #[deny(unreachable_patterns)]
+        #[inline]
         fn read(reader: &mut $crate::codec::Reader) -> $crate::codec::Result<This> {
             let id = reader.u8()?;
             #[cfg(test)]
@@ -150,10 +154,12 @@ macro_rules! encodings {
         encodings!(@convert This, |value| value, |$value| $check.then_some($value));
     };
     (@convert $codec:ty, |$value:ident| $to:expr, |$encoded:pat_param| $from:expr $(,)?) => {
+        #[inline]
         fn write(writer: &mut $crate::codec::Writer, $value: &This) {
             encodings!(@write writer, $codec, $to);
         }
 
+        #[inline]
         fn read(reader: &mut $crate::codec::Reader) -> $crate::codec::Result<This> {
             encodings!(@read reader, $codec, $encoded);
             $from.ok_or_else(|| reader.out_of_range())

@@ -60,10 +60,12 @@ encodings! {
 }
 
 impl Codec for Bytes {
+    #[inline]
     fn write(writer: &mut Writer, bytes: &Self) {
         writer.bytes(bytes);
     }
 
+    #[inline]
     fn read(reader: &mut Reader) -> Result<Self> {
         reader.bytes()
     }

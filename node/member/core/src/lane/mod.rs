@@ -484,7 +484,11 @@ impl<S: State> Lane<S> {
                     mark(&mut self.dirty, &mut self.is_dirty, group);
                 }
             }
-            self.round.sends.extend(done.gated);
+            if self.round.sends.is_empty() {
+                self.round.sends = done.gated;
+            } else {
+                self.round.sends.extend(done.gated);
+            }
         }
     }
 
@@ -509,7 +513,7 @@ impl<S: State> Lane<S> {
             leaders,
             moved: _,
             abandoned,
-            recorded,
+            mut recorded,
             map_changed,
             pace,
             chunk_pages,
@@ -520,7 +524,8 @@ impl<S: State> Lane<S> {
             has_work_left,
         } = std::mem::take(&mut self.round);
         (self.round.pace, self.round.chunk_pages, self.has_work_left) = (pace, chunk_pages, has_work_left);
-        self.watches.limit_histories(recorded, &mut self.replicas);
+        self.watches.limit_histories(&mut recorded, &mut self.replicas);
+        self.round.recorded = recorded;
         self.next_chunk = snapshots.then_some(Purpose::Repair).or(self.next_chunk);
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();
         let writes = if writes.is_empty() {

@@ -29,9 +29,13 @@ impl Default for Watches {
 
 impl Watches {
     /// Counts newly recorded entries, and removes the oldest changes of the lane until the histories fit.
-    pub(super) fn limit_histories(&mut self, recorded: Vec<(GroupId, u64, usize)>, replicas: &mut [Option<Replica>]) {
+    pub(super) fn limit_histories(
+        &mut self,
+        recorded: &mut Vec<(GroupId, u64, usize)>,
+        replicas: &mut [Option<Replica>],
+    ) {
         self.bytes += recorded.iter().map(|(_, _, bytes)| bytes).sum::<usize>();
-        self.recorded.extend(recorded);
+        self.recorded.extend(recorded.drain(..));
         while self.bytes > self.max_bytes
             && let Some((group, index, bytes)) = self.recorded.pop_front()
         {

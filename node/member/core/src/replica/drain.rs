@@ -52,7 +52,9 @@ impl Replica {
                 self.apply(cx, &mut applying)?;
             }
             // The backlog comes after the `Ready`, because that can have a snapshot which replaces it.
-            self.apply(cx, &mut applying)?;
+            if self.records.has_backlog(&self.node) {
+                self.apply(cx, &mut applying)?;
+            }
             self.stop_if_damaged(cx);
             self.continue_work(cx, &mut reading)?;
             if !self.node.has_ready() && !self.records.must_stop() {

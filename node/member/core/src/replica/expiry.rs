@@ -55,11 +55,14 @@ impl Expiry {
         if !extends {
             self.leases_extended_in_term = node.term();
         }
+        if next == u64::MAX {
+            return;
+        }
         let clock_ms = records.clock_ms(now);
         let recorded = u128::from(clock_ms.saturating_sub(records.machine().clock_ms()));
         let interval = if may_stop { RECORD_CLOCK_BEFORE_STOP_EVERY } else { RECORD_CLOCK_EVERY };
         let is_due = clock_ms >= next.saturating_add(EXPIRY_SLACK_MS) || recorded >= interval.as_millis();
-        if next == u64::MAX || !(extends || is_due) {
+        if !(extends || is_due) {
             return;
         }
         let command = if extends { Command::ExtendLeases } else { Command::Expire };

@@ -125,7 +125,6 @@ impl Round {
         self.writes.reserve(groups);
         self.last_entries.reserve(groups);
         self.replies.reserve(groups);
-        self.recorded.reserve(groups);
     }
 }
 

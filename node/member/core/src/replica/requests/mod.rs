@@ -211,9 +211,10 @@ impl Requests {
     pub fn write(&mut self, cx: &mut Context, node: &mut Node, records: &Records, caller: Caller, write: Write) {
         let may_share =
             Rules::at_level(node.format_level()) >= Rules::Fifth && !matches!(write.change, Change::Touch { .. });
-        if !(may_share && self.gathered.fits(&write)) {
+        let fits = |gathered: &Gathered| may_share && gathered.fits(&write);
+        if !fits(&self.gathered) {
             self.propose_gathered(cx, node, records);
-            if !(may_share && self.gathered.fits(&write)) {
+            if !fits(&self.gathered) {
                 return self.propose(cx, node, records, caller, Command::Write(write));
             }
         }
@@ -224,10 +225,16 @@ impl Requests {
     #[inline]
     pub fn propose_gathered(&mut self, cx: &mut Context, node: &mut Node, records: &Records) {
         if self.gathered.len() > 0 {
-            let mut gathered = std::mem::take(&mut self.gathered);
-            gathered.take(|command, callers| self.propose_for(cx, node, records, callers, command));
-            self.gathered = gathered;
+            self.propose_writes(cx, node, records);
         }
+    }
+
+    /// Not inlined, so that the usual call without writes is only a comparison.
+    #[inline(never)]
+    fn propose_writes(&mut self, cx: &mut Context, node: &mut Node, records: &Records) {
+        let mut gathered = std::mem::take(&mut self.gathered);
+        gathered.take(|command, callers| self.propose_for(cx, node, records, callers, command));
+        self.gathered = gathered;
     }
 
     /// Proposes the command of a request.
