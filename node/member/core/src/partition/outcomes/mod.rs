@@ -31,6 +31,8 @@ use crate::partition::table::{Error, Table};
 const COLLECTS_FOR_MS: u64 = 5000;
 /// Maximum number of batches that one `Expire` entry removes.
 const MAX_EXPIRED_BATCHES: usize = 32;
+/// A full batch has at least this number of outcomes.
+const MIN_FULL_COUNT: usize = 16;
 
 /// A type of outcome that has a queue. Its constants are rules of the format.
 pub(super) trait Queued: Codec<Self> + Sized {
@@ -157,7 +159,7 @@ impl<T: Queued> Outcomes<T> {
 
     /// Reads the batches that an expiry at this clock, or this number of new outcomes, will remove or replace.
     pub(super) fn rehearse(&self, table: Table<'_>, added: usize, clock_ms: Option<u64>) -> Result<(), Error> {
-        let evicted = if self.count() + added as u64 >= T::MAX_COUNT { 2 * added.div_ceil(16) } else { 0 };
+        let evicted = if self.count() + added as u64 >= T::MAX_COUNT { 2 * added.div_ceil(MIN_FULL_COUNT) } else { 0 };
         let oldest = self.batches.iter().take(MAX_EXPIRED_BATCHES).enumerate();
         let removed =
             oldest.take_while(|(at, key)| *at < evicted || Some(key.deadline_ms) <= clock_ms).map(|(_, key)| key);
@@ -262,13 +264,20 @@ mod tests {
     use super::*;
     use crate::partition::context::fixture::Fixture;
 
-    impl Queued for u32 {
+    /// A number, with the size of the outcome of a transaction.
+    type Numbered = (u32, [u8; 46]);
+
+    fn numbered(number: u32) -> Numbered {
+        (number, [0; 46])
+    }
+
+    impl Queued for Numbered {
         const KIND: u8 = 200;
         const KEPT_MS: u64 = 60_000;
         const MAX_COUNT: u64 = 128 * 1024;
 
         fn hash(&self) -> u32 {
-            self.wrapping_mul(0x9e37_79b9)
+            self.0.wrapping_mul(0x9e37_79b9)
         }
     }
 
@@ -276,20 +285,21 @@ mod tests {
     fn a_full_queue_evicts_its_oldest_batch_and_an_empty_one_has_no_memory() {
         let mut fixture = Fixture::new();
         let mut outcomes = Outcomes { first: u32::MAX - 10, ..Outcomes::default() };
-        let max = u32::try_from(u32::MAX_COUNT).unwrap();
+        let max = u32::try_from(Numbered::MAX_COUNT).unwrap();
         for number in 0..max + 1000 {
-            outcomes.push(&mut fixture.at(0), &number).unwrap();
+            outcomes.push(&mut fixture.at(0), &numbered(number)).unwrap();
         }
         outcomes.check(fixture.table(), fixture.pending()).unwrap();
-        assert!(outcomes.count().abs_diff(u32::MAX_COUNT) < 450);
-        let found = [0, 899, 900, max + 999].map(|at| outcomes.find(fixture.table(), at.hash()).unwrap().len());
+        assert!(outcomes.count().abs_diff(Numbered::MAX_COUNT) < 40);
+        let found =
+            [0, 1007, 1008, max + 999].map(|at| outcomes.find(fixture.table(), numbered(at).hash()).unwrap().len());
         assert_eq!(found, [0, 0, 1, 1]);
 
-        let clock_ms = u32::KEPT_MS + COLLECTS_FOR_MS;
+        let clock_ms = Numbered::KEPT_MS + COLLECTS_FOR_MS;
         while outcomes.batches.len() > 20 {
             outcomes.expire(&mut fixture.at(clock_ms)).unwrap();
         }
-        assert!(outcomes.index.capacity() < 40_000);
+        assert!(outcomes.index.capacity() < 20_000);
         outcomes.expire(&mut fixture.at(clock_ms)).unwrap();
         assert_eq!((outcomes.next_expiry_ms(), outcomes.index.capacity()), (None, 0));
         outcomes.check(fixture.table(), fixture.pending()).unwrap();

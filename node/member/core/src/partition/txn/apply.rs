@@ -181,10 +181,7 @@ impl Txns {
 
     /// Returns the response to a repeated prepare.
     fn prepared_before(&self, table: Table<'_>, prepare: &Prepare) -> Result<Option<Outcome>, Error> {
-        if !self.open.contains(&prepare.id) {
-            return Ok(None);
-        }
-        let record = self.open.record(table, &prepare.id)?;
+        let Some(record) = self.open.find(table, &prepare.id)? else { return Ok(None) };
         if record.digest != prepare.digest {
             return Ok(Some(Outcome::NameConflict));
         }
@@ -193,8 +190,7 @@ impl Txns {
 
     /// Returns the state of an attempt. An unknown attempt is recorded as aborted, so that it can never prepare.
     fn probe(&mut self, context: &mut Context<'_>, id: Id) -> Result<Outcome, Error> {
-        if self.open.contains(&id) {
-            let record = self.open.record(context.table(), &id)?;
+        if let Some(record) = self.open.find(context.table(), &id)? {
             return attempt_state(context.table(), &id, &record);
         }
         if let Some(record) = self.finished.get(context.table(), &id)? {

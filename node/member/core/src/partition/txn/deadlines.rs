@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use annulus_types::tally::Tally;
 use annulus_types::txn::Name;
 
 use crate::partition::txn::command::{KEPT_MS, MADE_UP_KEPT_MS};
@@ -19,7 +20,7 @@ pub(super) fn kept_ms(name: &Name, digest: &[u8; 32]) -> u64 {
 /// Index of finished transactions with generated names: the number of records per name hash and deadline. A hash
 /// collision only costs an extra lookup.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Deadlines(BTreeMap<(u64, u64), u32>);
+pub(super) struct Deadlines(BTreeMap<(u32, u64), u32>);
 
 impl Deadlines {
     pub(super) fn add(&mut self, name: &Name, deadline_ms: u64) {
@@ -40,9 +41,7 @@ impl Deadlines {
     }
 }
 
-/// FNV-1a, which is enough because the names are random.
-fn hash(name: &Name) -> u64 {
-    name.bytes()
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+/// Returns the hash by which the indexes in memory find a name.
+pub(super) fn hash(name: &Name) -> u32 {
+    Tally::of_parts(&[name.bytes()]).hash as u32
 }

@@ -56,6 +56,9 @@ impl<'a, 'keys> Finisher<'a, 'keys> {
     /// Aborts earlier attempts of the same coordinator. A coordinator retries only after the anchor has confirmed the
     /// abort, so a new attempt implies that decision. Returns the holds that have ended.
     pub(super) fn abort_earlier_attempts(mut self, context: &mut Context<'_>, id: &Id) -> Result<Vec<Resource>, Error> {
+        if id.attempt == 0 {
+            return Ok(Vec::new());
+        }
         let is_earlier = |(other, open): &(&Id, &Open)| {
             other.coordinator == id.coordinator && other.attempt < id.attempt && !open.is_decided
         };
@@ -75,7 +78,7 @@ impl<'a, 'keys> Finisher<'a, 'keys> {
         results: Option<Bytes>,
     ) -> Result<FinishResult, Error> {
         // An open attempt has no finished record, so look for one only if it is not open.
-        if !self.open.contains(id) {
+        let Some(record) = self.open.find(context.table(), id)? else {
             if let Some(known) = self.finished.get(context.table(), id)? {
                 return Ok(FinishResult::Decided(known.decision));
             }
@@ -84,8 +87,7 @@ impl<'a, 'keys> Finisher<'a, 'keys> {
                 // It was committed, resolved and forgotten long ago, or never was prepared here.
                 Decision::Then | Decision::Otherwise => Ok(FinishResult::Unknown),
             };
-        }
-        let record = self.open.record(context.table(), id)?;
+        };
         match &record.state {
             Stage::Decided { decision, .. } => Ok(FinishResult::Decided(*decision)),
             Stage::Prepared { index, part, .. } => {
@@ -95,8 +97,8 @@ impl<'a, 'keys> Finisher<'a, 'keys> {
                     self.released.append(&mut self.open.free(id));
                     return Ok(FinishResult::Decided(decision));
                 }
-                self.open.remove(context, id, &mut self.released);
                 if decision == Decision::Abort {
+                    self.open.remove(context, id, &mut self.released);
                     // An abort needs no list of participants. Those that still have holds query the anchor.
                     let record = FinishedRecord { decision, digest: record.digest, results: None, deadline_ms: 0 };
                     self.finished.add(context, id, record)?;
@@ -142,17 +144,16 @@ impl<'a, 'keys> Finisher<'a, 'keys> {
         let OpenRecord { priority, digest, anchor, ref participants, .. } = *record;
         let (participants, stage) = (participants.clone(), Stage::Decided { decision, results });
         let record = OpenRecord { priority, digest, anchor, participants, since_ms, state: stage };
-        self.open.add(context, id.clone(), record);
+        self.open.decide(context, id, record, &mut self.released);
     }
 
     fn resolve(&mut self, context: &mut Context<'_>, id: &Id, decision: Decision) -> Result<FinishResult, Error> {
-        if !self.open.contains(id) {
+        let Some(record) = self.open.find(context.table(), id)? else {
             if decision == Decision::Abort && self.finished.get(context.table(), id)?.is_none() {
                 self.finished.refuse(context, id)?;
             }
             return Ok(FinishResult::Done);
-        }
-        let record = self.open.record(context.table(), id)?;
+        };
         let Stage::Prepared { index, part, .. } = &record.state else {
             // Already decided. The anchor waits for `Close`. Other participants can close now, because the anchor has
             // the decision.
@@ -175,14 +176,13 @@ impl<'a, 'keys> Finisher<'a, 'keys> {
 
     /// Replaces the open record with a finished one, after all participants have the decision.
     fn close(&mut self, context: &mut Context<'_>, id: &Id) -> Result<FinishResult, Error> {
-        if !self.open.contains(id) {
+        let Some(open) = self.open.find(context.table(), id)? else {
             return Ok(if self.finished.get(context.table(), id)?.is_some() {
                 FinishResult::Done
             } else {
                 FinishResult::Unknown
             });
-        }
-        let open = self.open.record(context.table(), id)?;
+        };
         let Stage::Decided { decision, results } = open.state.clone() else { return Ok(FinishResult::Unknown) };
         let digest = open.digest;
         self.open.remove(context, id, &mut Vec::new());

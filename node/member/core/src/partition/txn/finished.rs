@@ -30,7 +30,7 @@ use crate::partition::record::{
 };
 use crate::partition::table::{Error, Table};
 use crate::partition::txn::command::{Decision, Finished, Id, MADE_UP_KEPT_MS, MAX_FINISHED};
-use crate::partition::txn::deadlines::{Deadlines, UNKNOWN_DIGEST, kept_ms};
+use crate::partition::txn::deadlines::{Deadlines, UNKNOWN_DIGEST, hash, kept_ms};
 use crate::partition::txn::record::FinishedRecord;
 
 pub(super) fn finished(id: Id, record: FinishedRecord) -> Finished {
@@ -54,7 +54,7 @@ impl Queued for Batched {
     const MAX_COUNT: u64 = MAX_FINISHED;
 
     fn hash(&self) -> u32 {
-        crc32fast::hash(self.id.name.bytes())
+        hash(&self.id.name)
     }
 }
 
@@ -159,7 +159,7 @@ impl FinishedAttempts {
     /// Returns the attempts of a transaction that are in batches.
     fn batched_at(&self, table: Table<'_>, name: &Name) -> Result<Vec<(Id, FinishedRecord)>, Error> {
         let mut found = Vec::new();
-        for (Batched { id, decision }, deadline_ms) in self.outcomes.find(table, crc32fast::hash(name.bytes()))? {
+        for (Batched { id, decision }, deadline_ms) in self.outcomes.find(table, hash(name))? {
             if id.name == *name && !planted(Bug::BatchedOutcomeIgnored) {
                 found.push((id, FinishedRecord { decision, digest: UNKNOWN_DIGEST, results: None, deadline_ms }));
             }

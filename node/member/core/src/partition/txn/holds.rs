@@ -1,6 +1,7 @@
 //! In-memory index of the keys and locks that open transactions hold. It is rebuilt from their records.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use annulus_types::id::PartitionId;
@@ -96,11 +97,11 @@ impl Holds {
 
     /// The open attempts at one transaction.
     pub fn attempts_at(&self, name: &Name) -> impl Iterator<Item = (&Id, &Open)> {
-        let id = |coordinator, attempt| Id { name: name.clone(), coordinator, attempt };
-        self.open.range(id(0, 0)..=id(u64::MAX, u32::MAX))
+        let first = Id { name: name.clone(), coordinator: 0, attempt: 0 };
+        self.open.range(first..).take_while(move |(id, _)| id.name == *name)
     }
 
-    /// Whether the record of another attempt may stay out of the state for now.
+    /// Whether a new record may stay out of the state for now.
     pub(super) fn may_delay(&self, record: &OpenRecord) -> bool {
         let bytes = match &record.state {
             State::Prepared { part, .. } => part.bytes(),
@@ -131,16 +132,26 @@ impl Holds {
     /// Removes an attempt and its holds.
     pub fn remove(&mut self, id: &Id) -> Option<Open> {
         let open = self.open.remove(id)?;
+        self.release(id, &open);
+        Some(open)
+    }
+
+    /// Replaces an attempt with its decided form, which has no holds. Returns the earlier form.
+    pub(super) fn replace(&mut self, id: &Id, decided: Open) -> Open {
+        let open = std::mem::replace(self.open.get_mut(id).expect("the attempt is open"), decided);
+        self.release(id, &open);
+        open
+    }
+
+    fn release(&mut self, id: &Id, open: &Open) {
         for (resource, _) in &open.resources {
-            // Most resources have one holder.
-            if let Some((resource, mut holders)) = self.held.remove_entry(resource) {
-                holders.retain(|(holder, _)| holder != id);
-                if !holders.is_empty() {
-                    self.held.insert(resource, holders);
+            if let Entry::Occupied(mut holders) = self.held.entry(resource.clone()) {
+                holders.get_mut().retain(|(holder, _)| holder != id);
+                if holders.get().is_empty() {
+                    holders.remove();
                 }
             }
         }
-        Some(open)
     }
 
     /// Releases the holds but leaves the attempt open. Only for a planted bug.
@@ -222,7 +233,7 @@ impl Holds {
 
     /// Returns the oldest transaction that conflicts with the holds or the fence of a part.
     pub fn blocks_part(&self, part: &Part, priority: u64) -> Option<Blocker> {
-        if self.is_empty() {
+        if self.is_empty() || !uses_any(part, |resource| self.held.contains_key(resource)) {
             return None;
         }
         let resources = resources(part);
@@ -268,22 +279,33 @@ impl Holds {
 pub fn resources(part: &Part) -> Vec<(Resource, bool)> {
     let count = part.conditions.len() + part.locks.len() + part.then.len() + part.otherwise.len();
     let mut resources = Vec::with_capacity(count + usize::from(part.fence.is_some()));
-    let mut hold = |resource: Resource, exclusively: bool| resources.push((resource, exclusively));
-    for condition in &part.conditions {
-        hold(Resource::Key(condition.key.bytes().clone()), false);
-    }
-    for lock in &part.locks {
-        hold(Resource::Lock(lock.lock.bytes().clone()), false);
-    }
-    for action in part.then.iter().chain(&part.otherwise) {
-        hold(Resource::Key(action.key().bytes().clone()), action.is_write());
-    }
-    if let Some(fence) = &part.fence {
-        hold(Resource::Fence(fence.lock.bytes().clone()), false);
-    }
+    visit_resources(part, |resource, exclusively| resources.push((resource, exclusively)));
     // An exclusive hold sorts first, and replaces the shared ones of its resource.
     resources
         .sort_unstable_by(|(a, is_a_exclusive), (b, is_b_exclusive)| (a, is_b_exclusive).cmp(&(b, is_a_exclusive)));
     resources.dedup_by(|(later, _), (first, _)| later == first);
     resources
+}
+
+/// Whether one of the [`resources`] of a part matches. It needs no allocation.
+pub fn uses_any(part: &Part, matches: impl Fn(&Resource) -> bool) -> bool {
+    let mut is_found = false;
+    visit_resources(part, |resource, _| is_found = is_found || matches(&resource));
+    is_found
+}
+
+/// Visits each use of a resource, with whether it is exclusive.
+fn visit_resources(part: &Part, mut visit: impl FnMut(Resource, bool)) {
+    for condition in &part.conditions {
+        visit(Resource::Key(condition.key.bytes().clone()), false);
+    }
+    for lock in &part.locks {
+        visit(Resource::Lock(lock.lock.bytes().clone()), false);
+    }
+    for action in part.then.iter().chain(&part.otherwise) {
+        visit(Resource::Key(action.key().bytes().clone()), action.is_write());
+    }
+    if let Some(fence) = &part.fence {
+        visit(Resource::Fence(fence.lock.bytes().clone()), false);
+    }
 }

@@ -41,4 +41,4 @@ mod record;
 
 pub use annulus_types::txn::*;
 pub use command::*;
-pub use holds::{Blocker, resources};
+pub use holds::{Blocker, resources, uses_any};

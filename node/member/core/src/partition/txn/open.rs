@@ -63,21 +63,29 @@ impl OpenAttempts {
     /// Opens an attempt that is not open.
     pub(super) fn add(&mut self, context: &mut Context<'_>, id: Id, record: OpenRecord) {
         let is_unwritten = self.holds.may_delay(&record);
-        if is_unwritten {
-            context.delay_write();
-        } else {
-            context.insert(txn_key(OPEN_TXN, &id), record.encode());
-        }
+        store(context, &id, (!is_unwritten).then(|| record.encode()));
         self.holds.insert(id, Open { is_unwritten, ..Open::new(record) });
+    }
+
+    /// Replaces the record of a prepared attempt with that of its decision, and adds its holds to `released`.
+    pub(super) fn decide(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &Id,
+        record: OpenRecord,
+        released: &mut Vec<Resource>,
+    ) {
+        let encoded = (!self.holds.may_delay(&record)).then(|| record.encode());
+        let prepared = self.holds.replace(id, Open { is_unwritten: encoded.is_none(), ..Open::new(record) });
+        discard(context, id, prepared, released);
+        store(context, id, encoded);
     }
 
     /// Removes an open attempt with its record, and adds its holds to `released`.
     pub(super) fn remove(&mut self, context: &mut Context<'_>, id: &Id, released: &mut Vec<Resource>) {
-        let Some(open) = self.holds.remove(id) else { return };
-        if !open.is_unwritten {
-            context.delete(txn_key(OPEN_TXN, id));
+        if let Some(open) = self.holds.remove(id) {
+            discard(context, id, open, released);
         }
-        released.extend(open.resources.into_iter().map(|(resource, _)| resource));
     }
 
     /// Releases the holds but leaves the attempt open. Only for a planted bug.
@@ -93,11 +101,19 @@ impl OpenAttempts {
 
     /// The record of an attempt that is open.
     pub(super) fn record(&self, table: Table<'_>, id: &Id) -> Result<Arc<OpenRecord>, Error> {
-        if let Some(Open { record: Some(record), .. }) = self.holds.get(id) {
-            return Ok(Arc::clone(record));
+        Ok(self.find(table, id)?.expect("the attempt is open"))
+    }
+
+    /// Returns the record of an attempt, if that is open.
+    pub(super) fn find(&self, table: Table<'_>, id: &Id) -> Result<Option<Arc<OpenRecord>>, Error> {
+        match self.holds.get(id).map(|open| &open.record) {
+            None => Ok(None),
+            Some(Some(record)) => Ok(Some(Arc::clone(record))),
+            Some(None) => {
+                let record = table.read(&txn_key(OPEN_TXN, id), OpenRecord::decode)?;
+                Ok(Some(Arc::new(record.expect("an open attempt has a record"))))
+            }
         }
-        let record = table.get(&txn_key(OPEN_TXN, id))?.expect("an open attempt has a record");
-        OpenRecord::decode(record).map(Arc::new).map_err(|source| table.damaged(source))
     }
 
     /// Returns the conditions of `part` that are certain to fail. Either the key is not held exclusively and does not
@@ -199,6 +215,22 @@ impl OpenAttempts {
         assert!(is_consistent, "the holds match the open transactions");
         Ok(())
     }
+}
+
+/// Stores the record of an attempt. Without one, the write is delayed.
+fn store(context: &mut Context<'_>, id: &Id, record: Option<Bytes>) {
+    match record {
+        Some(record) => context.insert(txn_key(OPEN_TXN, id), record),
+        None => context.delay_write(),
+    }
+}
+
+/// Deletes the record of an attempt, and adds its holds to `released`.
+fn discard(context: &mut Context<'_>, id: &Id, open: Open, released: &mut Vec<Resource>) {
+    if !open.is_unwritten {
+        context.delete(txn_key(OPEN_TXN, id));
+    }
+    released.extend(open.resources.into_iter().map(|(resource, _)| resource));
 }
 
 /// Rebuilds the holds from the records of the open transactions.

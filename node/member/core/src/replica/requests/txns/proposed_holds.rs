@@ -10,7 +10,7 @@ use annulus_types::key::Key;
 use annulus_types::txn::Name;
 use bytes::Bytes;
 
-use crate::partition::txn::{Blocker, Part, Pointer, Prepare, Resource, resources};
+use crate::partition::txn::{Blocker, Part, Pointer, Prepare, Resource, resources, uses_any};
 
 /// Proposed holds of a group, known to its leader.
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl ProposedHolds {
 
     /// The oldest proposed transaction that conflicts with this part of a transaction with this priority.
     pub fn blocker_of(&self, part: &Part, priority: u64) -> Option<Blocker> {
-        if self.entries.is_empty() {
+        if self.entries.is_empty() || !uses_any(part, |resource| self.by_resource.contains_key(resource)) {
             return None;
         }
         let holds = resources(part).into_iter().flat_map(|(resource, exclusively)| {
