@@ -151,6 +151,14 @@ mod tests {
         prop::collection::vec(prop::sample::select(vec![0_u8, 1, 255]), 0..28)
     }
 
+    #[test]
+    fn keys_with_the_same_prefix_sort_like_their_bytes() {
+        let keys = Vec::from_iter((0..28).flat_map(|zeros| [0, 1].map(|last| [vec![0; zeros], vec![last]].concat())));
+        for (a, b) in keys.iter().flat_map(|a| keys.iter().map(move |b| (a, b))) {
+            assert_eq!(compare(&BorrowedKey::new(a), &BorrowedKey::new(b)), a.cmp(b), "{a:?}, {b:?}");
+        }
+    }
+
     proptest! {
         #[test]
         fn keys_sort_like_their_bytes(a in keys(), b in keys()) {
