@@ -67,9 +67,31 @@ pub fn admit(items: &Items, memory: &Memory, reservation: &mut Reservation) -> R
 /// Encodes a result.
 pub fn line(result: &BatchResult<'_, impl Serialize>) -> Bytes {
     let value = result.value.as_deref().or(result.value_base64.as_deref()).unwrap_or_default();
-    let mut line = Vec::with_capacity(FIELDS_BYTES + value.len());
-    serde_json::to_writer(&mut line, result).expect("strings and numbers always serialise");
+    let mut line = object(result, value.len());
     line.push(b'\n');
+    line.into()
+}
+
+/// Returns the JSON of a result, in a buffer with room for a value of this size.
+fn object(result: &BatchResult<'_, impl Serialize>, value_bytes: usize) -> Vec<u8> {
+    let mut object = Vec::with_capacity(FIELDS_BYTES + value_bytes);
+    serde_json::to_writer(&mut object, result).expect("strings and numbers always serialise");
+    object
+}
+
+/// Encodes a result with a value. `serde_json` examines one byte at a time, so a value that needs no escape is copied instead.
+fn line_with(result: BatchResult<'_>, value: &[u8]) -> Bytes {
+    // Without an early exit, the compiler checks many bytes at once.
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
+    if !value.iter().fold(true, |all, byte| all & is_plain(*byte)) {
+        let (value, value_base64) = text::encode_compact(value);
+        return line(&BatchResult { value, value_base64, ..result });
+    }
+    let mut line = object(&result, value.len());
+    line.pop();
+    for part in [br#","value":""#, value, b"\"}\n"] {
+        line.extend_from_slice(part);
+    }
     line.into()
 }
 
@@ -83,8 +105,7 @@ pub fn value_line(
     if max_value_bytes.is_some_and(|max| value.len() > max) {
         return Ok(line(&BatchResult { value_omitted: true, ..result }));
     }
-    let (value, value_base64) = text::encode_compact(value);
-    let line = line(&BatchResult { value, value_base64, ..result });
+    let line = line_with(result, value);
     if line.len() > SHORT_LINE_BYTES { Ok(memory.reserve(line.len())?.hold(line)) } else { Ok(line) }
 }
 
@@ -209,6 +230,27 @@ mod tests {
 
     async fn next(body: &mut Body) -> Option<usize> {
         Some(body.frame().await?.unwrap().into_data().unwrap().len())
+    }
+
+    #[test]
+    fn a_batch_that_can_never_fit_is_too_large_and_one_that_fits_later_is_not() {
+        let memory = Memory { quota: Quota::new(4 * ITEM_BYTES, Default::default()), server: "sidecar" };
+        let status = |count| {
+            let admitted = admit(&Items { items: Vec::new(), count }, &memory, &mut memory.quota.take(1).unwrap());
+            admitted.map_err(|problem| problem.kind().status().as_u16())
+        };
+        assert_eq!([3, 4].map(status), [Ok(()), Err(413)]);
+        let _other = memory.quota.take(ITEM_BYTES).unwrap();
+        assert_eq!([3, 4].map(status), [Err(429), Err(413)]);
+    }
+
+    #[test]
+    fn a_line_has_its_value_whatever_the_bytes() {
+        for bytes in (0..=u8::MAX).map(|byte| vec![b'a', byte, b'z']).chain([Vec::new()]) {
+            let result = BatchResult { version: Some(7), ..BatchResult::new(3, 200) };
+            let (value, value_base64) = text::encode_compact(&bytes);
+            assert_eq!(line_with(result.clone(), &bytes), line(&BatchResult { value, value_base64, ..result }));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -79,7 +79,7 @@ pub(crate) async fn post<R: Router>(
 }
 
 /// Runs an item, and returns its line.
-async fn run<R: Router>(shared: Rc<Shared<R>>, index: usize, item: BatchItem) -> Bytes {
+async fn run<R: Router>(shared: Rc<Shared<R>>, index: usize, mut item: BatchItem) -> Bytes {
     let method = match item {
         BatchItem::Get(_) => Method::GET,
         BatchItem::Put(_) => Method::PUT,
@@ -87,7 +87,7 @@ async fn run<R: Router>(shared: Rc<Shared<R>>, index: usize, item: BatchItem) ->
     };
     let visit = Visit::of_item(&shared.edge, &shared.sender, &method);
     let mut running = Running { shared: &shared, visit: &visit, index, group: None };
-    let result = match (check_rate(&visit), item) {
+    let result = match (check_rate(&visit), &mut item) {
         (Err(problem), _) => Err(problem),
         (Ok(()), BatchItem::Get(get)) => running.get(get).await,
         // Boxed, so that the future of a get is small.
@@ -106,9 +106,9 @@ async fn run<R: Router>(shared: Rc<Shared<R>>, index: usize, item: BatchItem) ->
 }
 
 impl<R: Router> Running<'_, R> {
-    async fn get(&mut self, get: BatchGet) -> Result<(StatusCode, Bytes), Problem> {
+    async fn get(&mut self, get: &mut BatchGet) -> Result<(StatusCode, Bytes), Problem> {
         let (edge, status) = (&*self.shared.edge, StatusCode::OK);
-        let (key, group) = self.key(Can::Read, get.key, get.key_base64)?;
+        let (key, group) = self.key(Can::Read, get.key.take(), get.key_base64.take())?;
         let (consistency, timeout) = (query::consistency(get.consistency.as_deref())?, self.timeout(get.timeout_ms)?);
         let sampled = self.visit.is_sample().then(|| key.clone());
         let reply = edge.router.submit(group, Operation::Get { key, consistency }, timeout).await;
@@ -117,18 +117,18 @@ impl<R: Router> Running<'_, R> {
         Ok((status, batch::value_line(result, &item.value, get.max_value_bytes, &edge.resources.memory)?))
     }
 
-    async fn write(&mut self, mut item: BatchWrite, is_put: bool) -> Result<(StatusCode, Bytes), Problem> {
+    async fn write(&mut self, item: &mut BatchWrite, is_put: bool) -> Result<(StatusCode, Bytes), Problem> {
         let (edge, visit) = (&*self.shared.edge, self.visit);
         let (key, group) = self.key(Can::Write, item.key.take(), item.key_base64.take())?;
-        let change = change(&mut item, is_put, edge.resources.limits.max_value_bytes)?;
+        let change = change(item, is_put, edge.resources.limits.max_value_bytes)?;
         if matches!(change, Change::Update { .. }) {
             Box::pin(edge.check_level(2, "`ttl=keep`")).await?;
         }
-        let (conditions, timeout) = (Conditions::of(condition(&item)?), self.timeout(item.timeout_ms)?);
+        let (conditions, timeout) = (Conditions::of(condition(item)?), self.timeout(item.timeout_ms)?);
         let claim = item.fence.as_deref().map(|fence| Claim::read(fence.as_bytes())).transpose()?;
         let lock = claim.as_ref().map(|claim| claim.lock.clone());
         lock.iter().try_for_each(|lock| visit.caller().check(Can::Hold, lock.bytes()))?;
-        let idempotency_key = idempotency_key(&item)?.map(|key| visit.caller().idempotency_key(key.as_bytes()));
+        let idempotency_key = idempotency_key(item)?.map(|key| visit.caller().idempotency_key(key.as_bytes()));
         let age_ms = kv::supported_age_ms(edge, item.idempotency_age_ms.unwrap_or(0))?;
         let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
         let hide =

@@ -166,7 +166,7 @@ pub(super) struct Written {
 
 impl<R: Router> KeyWrite<'_, R> {
     /// Writes under the lock that `claim` names, if there is one.
-    pub(super) async fn run(self, write: Write, claim: Option<Claim>) -> Result<Written, Problem> {
+    pub(super) async fn run(self, mut write: Write, claim: Option<Claim>) -> Result<Written, Problem> {
         let bytes =
             if let Change::Put { value, .. } | Change::Update { value } = &write.change { value.len() } else { 0 };
         self.visit.count_key(write.key.bytes(), Access::Write, bytes);
@@ -176,7 +176,7 @@ impl<R: Router> KeyWrite<'_, R> {
             Some(_) => Box::pin(fence::of_write(self.edge, claim, write.idempotency_key.is_some(), deadline)).await?,
             None => None,
         };
-        let mut write = Write { fence: fence.clone(), ..write };
+        write.fence.clone_from(&fence);
         let has_quota = quota::applies(self.visit, &write.key);
         let rejection = if has_quota {
             Box::pin(quota::admit_write(self.edge, self.visit, &mut write, deadline)).await?
@@ -195,7 +195,8 @@ impl<R: Router> KeyWrite<'_, R> {
             (Some(condition), _) => {
                 // Reading the lock or the key has used a part of the time.
                 let left = if fence.is_some() || has_quota { time_left(deadline) } else { self.timeout };
-                Ok(self.submit(Write { condition, ..write }, left).await)
+                write.condition = condition;
+                Ok(self.submit(write, left).await)
             }
             (None, Some(versions)) if write.idempotency_key.is_some() => {
                 Box::pin(self.write_idempotent(&write, versions, deadline)).await
@@ -255,8 +256,8 @@ impl<R: Router> KeyWrite<'_, R> {
         }
     }
 
-    async fn submit(&self, write: Write, timeout: Duration) -> Reply {
-        self.edge.router.submit(self.group, Operation::Write(write), timeout).await
+    fn submit(&self, write: Write, timeout: Duration) -> impl Future<Output = Reply> {
+        self.edge.router.submit(self.group, Operation::Write(write), timeout)
     }
 }
 
