@@ -46,8 +46,9 @@ func (a *attempts) send(ctx context.Context, op *operation, budget budget) (*res
 
 // record classifies the result of a request, and keeps what it shows about the members.
 func (a *attempts) record(ctx context.Context, op *operation, answer *response, err error) (verdict, error) {
-	lost := asLost(err)
+	lost, isLearned := asLost(err), a.isLeader && answer != nil && answer.isLearned
 	switch {
+	case isLearned:
 	case lost != nil:
 		a.recordLoss(ctx, op, lost)
 	case a.isMisdirected(ctx, op, answer):
@@ -59,7 +60,9 @@ func (a *attempts) record(ctx context.Context, op *operation, answer *response, 
 	default:
 		a.sender.learn(a.target.address, op.key, answer)
 	}
-	a.sender.probeAfter(a.target.address, answer)
+	if !isLearned {
+		a.sender.probeAfter(a.target.address, answer)
+	}
 	verdict, reason := op.judge(answer, err)
 	a.hasReached = a.hasReached || verdict != unsent
 	if verdict == done || verdict == refused {

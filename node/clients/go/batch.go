@@ -63,13 +63,14 @@ func (w *writes) Batch(ctx context.Context, items []BatchItem) []BatchResult {
 	if len(items) > minRunning {
 		w.sender.awaitMembers(ctx)
 	}
+	run.order = startOrder(items, w.sender.servers.sharingPartitions())
 	run.window, run.responded, run.started = minRunning, awake(), make(chan int, min(len(items), maxRunning))
 	run.mutex.Lock()
 	run.stall = time.AfterFunc(run.stallTime(), run.checkStall)
 	run.startItems()
 	run.mutex.Unlock()
 	run.workers.Wait()
-	for index := run.next; index < len(items); index++ {
+	for _, index := range run.order[run.next:] {
 		run.results[index] = BatchResult{Item: Item{Key: items[index].key}, Err: run.unsent(&items[index])}
 	}
 	return run.results
@@ -82,11 +83,13 @@ type batchRun struct {
 	items        []BatchItem
 	results      []BatchResult
 	workers      sync.WaitGroup
+	// order has the indexes of all items.
+	order []int
 	// started has the indexes of the items that wait for a goroutine. It is closed after the last result.
 	started chan int
 
 	mutex sync.Mutex
-	// next is the index of the first item that has not started.
+	// next is the position in order of the first item that has not started.
 	next                  int
 	running, runningBytes int
 	workerCount           int
@@ -108,12 +111,12 @@ func (r *batchRun) hasRoom(count int) bool {
 func (r *batchRun) startItems() {
 	first := r.next
 	for count := min(minWave, len(r.items)-first); r.hasRoom(count); count = 1 {
-		r.running, r.runningBytes, r.next = r.running+1, r.runningBytes+r.items[r.next].bytes(), r.next+1
+		r.running, r.runningBytes, r.next = r.running+1, r.runningBytes+r.items[r.order[r.next]].bytes(), r.next+1
 	}
 	if first < r.next {
 		r.store.sender.combiner.expect(r.next - first)
 	}
-	for index := first; index < r.next; index++ {
+	for _, index := range r.order[first:r.next] {
 		r.started <- index
 	}
 	for ; r.workerCount < r.running; r.workerCount++ {

@@ -78,8 +78,8 @@ func appendWriteOptions(body []byte, op *operation) []byte {
 	} else {
 		field(`,"ttl_ms":`, strings.TrimSuffix(ttl, "ms"), "")
 	}
-	field(`,"idempotency_key":"`, op.header[idempotencyKey], `"`)
-	if len(op.header) == 1 {
+	field(`,"idempotency_key":"`, op.id, `"`)
+	if len(op.header) == 0 {
 		return body
 	}
 	field(`,"idempotency_age_ms":`, strings.TrimSuffix(op.header[idempotencyAge], "ms"), "")

@@ -108,6 +108,7 @@ func (l *resultLine) response(shared http.Header) response {
 		return response{}
 	}
 	answer := response{status: l.Status, header: shared, body: l.Value, version: l.Version}
+	answer.isLearned = l.Status < 300 && l.Leader == ""
 	if l.TTL != nil {
 		answer.ttl = ttlOf(*l.TTL)
 	}

@@ -58,6 +58,30 @@ func TestABatchReturnsItsResultsInOrder(t *testing.T) {
 	}
 }
 
+func TestItemsOfOnePartitionStartTogetherAndInOrder(t *testing.T) {
+	items := puts(maxRunning + orderedItems + 1000)
+	for _, partitions := range []int{0, 1, 128} {
+		order := startOrder(items, partitions)
+		if len(order) != len(items) || order[maxRunning-1] != maxRunning-1 {
+			t.Fatalf("%d partitions: %d items, or the first ones have moved", partitions, len(order))
+		}
+		next, changes, previous := make(map[int]int), 0, 0
+		for _, index := range order {
+			partition := partitionOf(items[index].key, max(partitions, 1))
+			if index < next[partition] {
+				t.Fatalf("%d partitions: item %d is late or repeated", partitions, index)
+			}
+			if partition != previous {
+				changes++
+			}
+			next[partition], previous = index+1, partition
+		}
+		if changes > maxRunning+2*len(items)/entryItems {
+			t.Errorf("%d partitions: the partition changes %d times", partitions, changes)
+		}
+	}
+}
+
 func TestABatchSendsSingleRequestsToAnOlderStore(t *testing.T) {
 	member := newMember(t, ownCluster)
 	checkVersions(t, routedClient(t, member).Batch(limited(t), puts(200)), 7)

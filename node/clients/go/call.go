@@ -47,8 +47,8 @@ func (s *sender) runInSession(ctx, session context.Context, op *operation) error
 	for {
 		if attempts.doubt != nil {
 			age := now() - began
-			if _, isNamed := op.header[idempotencyKey]; isNamed {
-				op.header[idempotencyAge] = durationText(max(age, 1))
+			if op.id != "" {
+				op.setHeader(idempotencyAge, durationText(max(age, 1)))
 			}
 			if op.effect == transactional && age > transactionMemory {
 				break

@@ -98,6 +98,8 @@ func (f *flight) run(s *sender) {
 	defer head.Body.Close()
 	switch status := head.StatusCode; {
 	case status == http.StatusOK:
+		s.learn(f.to.address, "", &response{status: status, header: head.Header})
+		s.probeAfter(f.to.address, nil)
 		err = f.readLines(head)
 	case status == http.StatusTooManyRequests:
 		// A batch needs memory in the member, which a small single request does not.

@@ -39,7 +39,7 @@ func (lr *lockRequest) operation(wait time.Duration, granted *lease) *operation 
 		body["mode"] = "shared"
 	}
 	op := lockOperation(lr.name, "", body)
-	op.header[idempotencyKey], op.wait = lr.id, min(wait, askAgain)
+	op.id, op.wait = lr.id, min(wait, askAgain)
 	// Without the preference, a sidecar would keep the lock after this process has died.
 	op.header["Prefer"] = "renewal=client"
 	op.read = func(answer *response) (err error) {

@@ -42,7 +42,9 @@ type operation struct {
 	query string
 	// header is sent without canonicalizing its names.
 	header map[string]string
-	body   []byte
+	// id is the idempotency key, or empty. It is not in header, so that most writes need no map.
+	id   string
+	body []byte
 	// wait is the time for which a healthy member may keep the request in a queue.
 	wait time.Duration
 	// isUrgent is whether a retry is better than waiting for a slow member.
@@ -55,6 +57,13 @@ type operation struct {
 	onConnection func()
 	// read parses a successful response, and fails if it is invalid.
 	read func(*response) error
+}
+
+func (op *operation) setHeader(name, value string) {
+	if op.header == nil {
+		op.header = make(map[string]string)
+	}
+	op.header[name] = value
 }
 
 // verdict classifies the result of an attempt.

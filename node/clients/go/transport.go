@@ -36,6 +36,8 @@ type response struct {
 	// version and ttl replace their headers in the result of an item of a batch. They are 0 otherwise.
 	version uint64
 	ttl     time.Duration
+	// isLearned is whether it shows nothing new about the members. That holds for the successful items of a batch at their leader.
+	isLearned bool
 	// parsed keeps the result of the method problem.
 	parsed *problem
 }
@@ -134,6 +136,9 @@ func (s *sender) newRequest(ctx context.Context, op *operation, to target, store
 	request.URL.RawQuery = query
 	for name, value := range op.header {
 		request.Header[name] = []string{value}
+	}
+	if op.id != "" {
+		request.Header[idempotencyKey] = []string{op.id}
 	}
 	if to.cluster != "" {
 		request.Header.Set("Annulus-Cluster", to.cluster)

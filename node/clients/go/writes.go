@@ -82,7 +82,6 @@ func (w *writes) DeletePrefix(ctx context.Context, prefix string) (int, error) {
 	}
 	for deleted := 0; ; {
 		op := &operation{title: title, effect: repeatable, method: http.MethodDelete, path: "/v1/kv", query: "prefix=" + escape(prefix, "/")}
-		op.header = map[string]string{}
 		var page struct {
 			Deleted *int  `json:"deleted"`
 			More    *bool `json:"more"`
@@ -129,7 +128,7 @@ func (w *writes) write(ctx context.Context, op *operation) error {
 		if !strings.Contains(*w.fence, "=") || strings.ContainsFunc(strings.TrimSpace(*w.fence), unicode.IsControl) {
 			return invalid(op.title, "the fence %q is not NAME=TOKEN; pass the result of Lock.Fence to WithFence", *w.fence)
 		}
-		op.header[fenceHeader] = *w.fence
+		op.setHeader(fenceHeader, *w.fence)
 	}
 	if w.claim == nil {
 		return w.sender.do(ctx, op)
@@ -150,12 +149,11 @@ func (w *writes) write(ctx context.Context, op *operation) error {
 
 // makeRepeatable adds a random idempotency key and the condition to a write.
 func makeRepeatable(op *operation, condition condition) {
-	op.effect = repeatable
-	op.header = map[string]string{idempotencyKey: randomName()}
+	op.effect, op.id = repeatable, randomName()
 	if condition.isSet && condition.version == 0 {
-		op.header["If-None-Match"] = "*"
+		op.setHeader("If-None-Match", "*")
 	} else if condition.isSet {
-		op.header["If-Match"] = `"` + strconv.FormatUint(condition.version, 10) + `"`
+		op.setHeader("If-Match", `"`+strconv.FormatUint(condition.version, 10)+`"`)
 	}
 }
 
