@@ -35,12 +35,17 @@ class Client:
     """One connection."""
 
     def __init__(self, connection: http.client.HTTPConnection, headers: Mapping[str, str]) -> None:
-        self._connection, self._headers = connection, headers
+        connection.connect()
+        self._connection, self._headers = connection, {"Host": f"{connection.host}:{connection.port}", **headers}
 
     def send(self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None) -> bytes:
-        text = body if body is None or isinstance(body, str) else json.dumps(body)
-        self._connection.request(method, path, text and text.encode(), {**self._headers, **(headers or {})})
-        response = self._connection.getresponse()
+        """Sends the head and the body in one write. With two, the number of the member's reads would depend on the scheduler."""
+        text = "" if body is None else body if isinstance(body, str) else json.dumps(body)
+        fields = {**self._headers, **(headers or {}), **({"Content-Length": str(len(text.encode()))} if text else {})}
+        lines = [f"{method} {path} HTTP/1.1", *(f"{name}: {value}" for name, value in fields.items()), "", text]
+        self._connection.send("\r\n".join(lines).encode())
+        response = http.client.HTTPResponse(self._connection.sock)
+        response.begin()
         content = response.read()
         if response.status >= 300 or b'"problem":{' in content:
             raise ConnectionError(f"{method} {path}: {response.status} {content[:500]!r}")
