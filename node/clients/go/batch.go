@@ -63,14 +63,14 @@ func (w *writes) Batch(ctx context.Context, items []BatchItem) []BatchResult {
 	if len(items) > minRunning {
 		w.sender.awaitMembers(ctx)
 	}
-	run.order = startOrder(items, w.sender.servers.sharingPartitions())
+	run.order = newItemOrder(items, w.sender.servers.partitions())
 	run.window, run.responded, run.started = minRunning, awake(), make(chan int, min(len(items), maxRunning))
 	run.mutex.Lock()
 	run.stall = time.AfterFunc(run.stallTime(), run.checkStall)
 	run.startItems()
 	run.mutex.Unlock()
 	run.workers.Wait()
-	for _, index := range run.order[run.next:] {
+	for _, index := range run.order.waiting {
 		run.results[index] = BatchResult{Item: Item{Key: items[index].key}, Err: run.unsent(&items[index])}
 	}
 	return run.results
@@ -83,14 +83,11 @@ type batchRun struct {
 	items        []BatchItem
 	results      []BatchResult
 	workers      sync.WaitGroup
-	// order has the indexes of all items.
-	order []int
 	// started has the indexes of the items that wait for a goroutine. It is closed after the last result.
 	started chan int
 
-	mutex sync.Mutex
-	// next is the position in order of the first item that has not started.
-	next                  int
+	mutex                 sync.Mutex
+	order                 itemOrder
 	running, runningBytes int
 	workerCount           int
 	stall                 *time.Timer
@@ -104,19 +101,21 @@ type batchRun struct {
 // hasRoom reports whether the limits allow this number of further items. It needs the mutex.
 func (r *batchRun) hasRoom(count int) bool {
 	fits := r.running+count <= minRunning || r.running+count <= r.window && r.runningBytes < maxRunningBytes
-	return fits && r.next < len(r.items) && !r.isUnavailable && r.session.Err() == nil
+	return fits && len(r.order.waiting) > 0 && !r.isUnavailable && r.session.Err() == nil
 }
 
 // startItems starts as many items as the limits allow, or ends the run. It needs the mutex.
 func (r *batchRun) startItems() {
-	first := r.next
-	for count := min(minWave, len(r.items)-first); r.hasRoom(count); count = 1 {
-		r.running, r.runningBytes, r.next = r.running+1, r.runningBytes+r.items[r.order[r.next]].bytes(), r.next+1
+	r.order.adapt(r.running)
+	waiting := r.order.waiting
+	for count := min(minWave, len(waiting)); r.hasRoom(count); count = 1 {
+		r.running, r.runningBytes = r.running+1, r.runningBytes+r.items[r.order.take()].bytes()
 	}
-	if first < r.next {
-		r.store.sender.combiner.expect(r.next - first)
+	taken := waiting[:len(waiting)-len(r.order.waiting)]
+	if len(taken) > 0 {
+		r.store.sender.combiner.expect(len(taken))
 	}
-	for _, index := range r.order[first:r.next] {
+	for _, index := range taken {
 		r.started <- index
 	}
 	for ; r.workerCount < r.running; r.workerCount++ {

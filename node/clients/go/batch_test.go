@@ -59,14 +59,12 @@ func TestABatchReturnsItsResultsInOrder(t *testing.T) {
 }
 
 func TestItemsOfOnePartitionStartTogetherAndInOrder(t *testing.T) {
-	items := puts(maxRunning + orderedItems + 1000)
+	items := puts(groupedItems + 1000)
 	for _, partitions := range []int{0, 1, 128} {
-		order := startOrder(items, partitions)
-		if len(order) != len(items) || order[maxRunning-1] != maxRunning-1 {
-			t.Fatalf("%d partitions: %d items, or the first ones have moved", partitions, len(order))
-		}
-		next, changes, previous := make(map[int]int), 0, 0
-		for _, index := range order {
+		order, next, changes, previous := newItemOrder(items, partitions), make(map[int]int), 0, 0
+		for range items {
+			order.adapt(maxRunning)
+			index := order.take()
 			partition := partitionOf(items[index].key, max(partitions, 1))
 			if index < next[partition] {
 				t.Fatalf("%d partitions: item %d is late or repeated", partitions, index)
@@ -76,8 +74,18 @@ func TestItemsOfOnePartitionStartTogetherAndInOrder(t *testing.T) {
 			}
 			next[partition], previous = index+1, partition
 		}
-		if changes > maxRunning+2*len(items)/entryItems {
+		if changes > 2*len(items)/entryItems {
 			t.Errorf("%d partitions: the partition changes %d times", partitions, changes)
+		}
+	}
+}
+
+func TestItemsKeepTheCallersOrderWhileFewOfThemRun(t *testing.T) {
+	order := newItemOrder(puts(10_000), 128)
+	for _, running := range []int{minRunning, minRunningToGroup, minRunningToGroup - 1} {
+		order.take()
+		if order.adapt(running); slices.IsSorted(order.waiting) != (running < minRunningToGroup) {
+			t.Errorf("wrong order with %d running items", running)
 		}
 	}
 }

@@ -98,9 +98,7 @@ func (f *flight) run(s *sender) {
 	defer head.Body.Close()
 	switch status := head.StatusCode; {
 	case status == http.StatusOK:
-		s.learn(f.to.address, "", &response{status: status, header: head.Header})
-		s.probeAfter(f.to.address, nil)
-		err = f.readLines(head)
+		err = f.readLines(s, head)
 	case status == http.StatusTooManyRequests:
 		// A batch needs memory in the member, which a small single request does not.
 		f.settleRest(response{}, nil)
@@ -160,12 +158,14 @@ func (f *flight) reportSlowness() {
 }
 
 // readLines delivers the lines as they arrive. It fails unless each item has one.
-func (f *flight) readLines(head *http.Response) error {
+func (f *flight) readLines(s *sender, head *http.Response) error {
 	scanner := bufio.NewScanner(head.Body)
 	scanner.Buffer(f.buffer[:], maxLineBytes)
 	scanner.Split(splitAfterLastLine)
 	settled := make([]*waiter, 0, len(f.waiters))
 	for scanner.Scan() {
+		s.learn(f.to.address, "", &response{status: head.StatusCode, header: head.Header})
+		s.probeAfter(f.to.address, nil)
 		first := len(settled)
 		for rest := scanner.Bytes(); len(rest) > 0; {
 			var text []byte

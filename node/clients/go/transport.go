@@ -36,7 +36,7 @@ type response struct {
 	// version and ttl replace their headers in the result of an item of a batch. They are 0 otherwise.
 	version uint64
 	ttl     time.Duration
-	// isLearned is whether it shows nothing new about the members. That holds for the successful items of a batch at their leader.
+	// isLearned is true for a successful item that names no other leader. Its flight has already updated the state of the member.
 	isLearned bool
 	// parsed keeps the result of the method problem.
 	parsed *problem
