@@ -1,6 +1,6 @@
 //! A value for each table of a lane. No I/O.
 //!
-//! Each read and write starts with up to three lookups of its table. In a `BTreeMap`, these take as long as the lookup of the key.
+//! Each read and write starts with up to three lookups of its table. In a `BTreeMap`, these would take as long as the lookup of the key.
 
 use annulus_core::state::TableId;
 use hashbrown::HashTable;

@@ -98,7 +98,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Marks all rounds up to `number` as durable. `last_entry` is this replica's last one in that round. Returns
+    /// Marks all rounds up to `number` as durable. That round has written the log up to `last_entry`. Returns
     /// whether the replica needs a [`Self::drain`]. Usually it does not, because its entries are not committed yet.
     pub fn persisted(&mut self, number: u64, last_entry: Option<LogPosition>) -> bool {
         self.node.persisted(number, last_entry)
@@ -161,20 +161,19 @@ impl Replica {
     /// leader. It only promises not to vote, and a replica keeps that promise after a restart. It does wait for a snapshot, because it ends
     /// a repair.
     fn collect_messages(&mut self, cx: &mut Context, ready: Ready, write: Option<&GroupWrite>) {
-        let (gates, gates_all) = match ready.is_of_leader {
-            true => (self.node.may_forget_term(), true),
-            false => (
-                (write.is_some() || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync),
-                write.is_some_and(GroupWrite::has_snapshot) || self.node.has_undurable_base(),
-            ),
+        let is_gated = match ready.is_of_leader {
+            true => self.node.may_forget_term(),
+            false => (write.is_some() || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync),
         };
+        let exempts_heartbeats =
+            !ready.is_of_leader && !write.is_some_and(GroupWrite::has_snapshot) && !self.node.has_undurable_base();
         for message in ready.messages {
             let kind = message.get_msg_type();
             // A leader that has stepped down in this round sends no snapshot.
             if kind == MessageType::MsgSnapshot && ready.is_of_leader {
                 self.outgoing_snapshots.queue(cx, MemberId::new(message.to).expect("Raft sends to members"));
             } else if is_sendable(kind) {
-                let waits = gates && (gates_all || kind != MessageType::MsgHeartbeatResponse);
+                let waits = is_gated && !(exempts_heartbeats && kind == MessageType::MsgHeartbeatResponse);
                 let queue = if waits { &mut cx.round.gated } else { &mut cx.round.sends };
                 queue.push(self.complete_message(cx.now, message));
             }

@@ -217,7 +217,7 @@ impl OpenAttempts {
     }
 }
 
-/// Stores the record of an attempt. Without one, the write is delayed.
+/// Stores the record of an attempt. `None` delays the write.
 fn store(context: &mut Context<'_>, id: &Id, record: Option<Bytes>) {
     match record {
         Some(record) => context.insert(txn_key(OPEN_TXN, id), record),

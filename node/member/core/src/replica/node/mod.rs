@@ -6,6 +6,7 @@
 mod catch_up;
 pub mod log;
 mod output;
+mod ready;
 mod stored_log;
 mod timeout;
 pub mod validate;
@@ -24,7 +25,7 @@ use crate::map::Map;
 use crate::replica::disk_state::DiskState;
 use crate::replica::error::Error;
 use crate::replica::node::log::Log;
-use crate::replica::node::output::Taken;
+use crate::replica::node::ready::Taken;
 use crate::replica::node::timeout::Timeout;
 use crate::replica::round::Round;
 use crate::replica::settings::{
@@ -32,7 +33,7 @@ use crate::replica::settings::{
 };
 use crate::replica::write::GroupWrite;
 
-pub use output::Ready;
+pub use ready::Ready;
 
 /// Entries of this size are sent without waiting for the end of the round. It is below the size limit of a message.
 const SEND_AT_BYTES: usize = 64 * 1024;

@@ -9,43 +9,14 @@
 //!
 //! - An entry is released only when it is committed, and durable on this member.
 //! - A new term, a vote, an entry and a snapshot each need a write. A new commit index does not, because the leader resends it.
+//! - Only entries are reported to Raft as durable. [`Node::install`] has done that for a snapshot.
 
-use raft::eraftpb::{Message, SnapshotMetadata};
-use raft::{Raft, ReadState, SoftState};
+use raft::eraftpb::SnapshotMetadata;
 
 use crate::bugs::{Bug, planted};
 use crate::replica::node::Node;
-use crate::replica::node::log::Log;
+use crate::replica::node::ready::{Ready, Taken};
 use crate::replica::write::GroupWrite;
-
-/// Raft's output since the last [`Node::take_ready`].
-pub struct Ready {
-    /// Whether the role or the known leader has changed.
-    pub has_new_role: bool,
-    /// Whether the caller must call [`Node::append`] before it takes further output.
-    pub needs_write: bool,
-    /// Only a leader may send its messages before its writes are durable.
-    pub is_of_leader: bool,
-    pub messages: Vec<Message>,
-    pub confirmed_reads: Vec<ReadState>,
-    /// The last entry that may be applied, if there are new ones.
-    pub released: Option<u64>,
-}
-
-/// The state of Raft when its output was last taken.
-pub(super) struct Taken {
-    role: SoftState,
-    term_and_vote: (u64, u64),
-    committed: u64,
-    released: u64,
-}
-
-impl Taken {
-    pub(super) fn new(raft: &Raft<Log>, released: u64) -> Self {
-        let committed = raft.raft_log.committed;
-        Self { role: raft.soft_state(), term_and_vote: (raft.term, raft.vote), committed, released }
-    }
-}
 
 impl Node {
     /// Whether Raft has writes, messages or committed entries.
@@ -83,6 +54,7 @@ impl Node {
         let (needs_write, is_of_leader, raft) = (self.needs_write(), self.leads(), &mut self.raw.raft);
         let earlier = std::mem::replace(&mut self.taken, Taken::new(raft, released.unwrap_or(after)));
         if is_of_leader {
+            // Raft measures the entry itself, and borrows the log for that. The clone shares the payload.
             for index in after + 1..self.taken.released + 1 {
                 let entry = raft.store().at(index).expect("the log has all unapplied entries").clone();
                 raft.reduce_uncommitted_size(&[entry]);
@@ -103,6 +75,8 @@ impl Node {
         if !planted(Bug::VoteNotPersisted) {
             write.hard_state = Some(self.log().hard_state().clone());
         }
+        let is_installed = |snapshot: &SnapshotMetadata| snapshot.index == self.applied().index;
+        assert!(self.accepted_snapshot().is_none_or(is_installed), "an accepted snapshot is installed");
         let unstable = &mut self.raw.raft.raft_log.unstable;
         let entries = std::mem::take(&mut unstable.entries);
         unstable.offset += entries.len() as u64;
