@@ -43,9 +43,6 @@ impl KernelCache {
         if now - began < QUICK_US + buffer.len() as u64 / BYTES_PER_US {
             self.slow_reads.store(0, Ordering::Relaxed);
             self.confirmed_until.store(now + CONFIRMED_FOR_US, Ordering::Relaxed);
-            if self.cold_until.load(Ordering::Relaxed) < now {
-                self.cold_until.store(0, Ordering::Relaxed);
-            }
         } else if self.slow_reads.fetch_add(1, Ordering::Relaxed) >= SLOW_READS - 1 {
             self.cold_until.store(now + COLD_FOR_US, Ordering::Relaxed);
         }
@@ -65,8 +62,17 @@ impl KernelCache {
         result.is_ok_and(|bytes| bytes == buffer.len())
     }
 
+    /// The cold time also ends without a read, because a lane whose own cache has all pages reads none.
     pub(super) fn is_cold(&self) -> bool {
-        self.cold_until.load(Ordering::Relaxed) > 0
+        match self.cold_until.load(Ordering::Relaxed) {
+            0 => false,
+            until if self.now() < until => true,
+            // Further calls need no clock. The exchange fails if a slow read has just extended the time.
+            until => self
+                .cold_until
+                .compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed)
+                .is_err_and(|new| new > 0),
+        }
     }
 
     fn now(&self) -> u64 {
@@ -82,4 +88,20 @@ fn read_without_waiting(file: &File, offset: u64, buffer: &mut [u8]) -> io::Resu
 #[cfg(not(target_os = "linux"))]
 fn read_without_waiting(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_not_read_stops_being_cold() {
+        let cache = KernelCache::new();
+        assert!(!cache.is_cold());
+        cache.cold_until.store(COLD_FOR_US, Ordering::Relaxed);
+        assert!(cache.is_cold());
+        cache.cold_until.store(1, Ordering::Relaxed);
+        while cache.now() == 0 {}
+        assert!(!cache.is_cold());
+    }
 }
