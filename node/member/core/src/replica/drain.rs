@@ -160,14 +160,14 @@ impl Replica {
     /// A heartbeat response does not wait for entries or a vote, because a slow disk would then end the lease and the quorum of its
     /// leader. It only promises not to vote, and a replica keeps that promise after a restart. It does wait for a snapshot, because it ends
     /// a repair.
-    fn collect_messages(&mut self, cx: &mut Context, ready: Ready, write: Option<&GroupWrite>) {
+    fn collect_messages(&mut self, cx: &mut Context, mut ready: Ready, write: Option<&GroupWrite>) {
         let is_gated = match ready.is_of_leader {
             true => self.node.may_forget_term(),
             false => (write.is_some() || self.node.has_undurable_round()) && !planted(Bug::AcknowledgeBeforeSync),
         };
         let exempts_heartbeats =
             !ready.is_of_leader && !write.is_some_and(GroupWrite::has_snapshot) && !self.node.has_undurable_base();
-        for message in ready.messages {
+        for message in ready.messages.drain(..) {
             let kind = message.get_msg_type();
             // A leader that has stepped down in this round sends no snapshot.
             if kind == MessageType::MsgSnapshot && ready.is_of_leader {
@@ -178,6 +178,7 @@ impl Replica {
                 queue.push(self.complete_message(cx.now, message));
             }
         }
+        self.node.reuse(ready);
     }
 
     /// Applies the entries that this round has memory and time for.

@@ -18,6 +18,9 @@ use crate::replica::node::Node;
 use crate::replica::node::ready::{Ready, Taken};
 use crate::replica::write::GroupWrite;
 
+/// A replica keeps the memory for up to this number of messages. Most rounds need no further memory.
+const MAX_REUSED_MESSAGES: usize = 4;
+
 impl Node {
     /// Whether Raft has writes, messages or committed entries.
     pub fn has_ready(&self) -> bool {
@@ -67,6 +70,15 @@ impl Node {
         let (messages, confirmed_reads) = (std::mem::take(&mut raft.msgs), std::mem::take(&mut raft.read_states));
         let has_new_role = earlier.role != self.taken.role;
         Ready { has_new_role, needs_write, is_of_leader, messages, confirmed_reads, released }
+    }
+
+    /// Returns the memory of the sent messages to Raft.
+    pub fn reuse(&mut self, ready: Ready) {
+        assert!(ready.messages.is_empty(), "the caller has taken the messages");
+        let next = &mut self.raw.raft.msgs;
+        if next.is_empty() && ready.messages.capacity() <= MAX_REUSED_MESSAGES {
+            *next = ready.messages;
+        }
     }
 
     /// Adds Raft's new entries to the log. Adds them to `write` too, with the term and the vote. The caller has installed the
