@@ -238,6 +238,7 @@ impl Scenario {
             limits: Limits {
                 overlay_bytes: overlay,
                 overlay_age: Duration::from_millis(*rng.pick(&[300, 1000, 5000])),
+                overlay_age_under_load: Duration::ZERO,
             },
             proposed_bytes: 0,
             locks: Plan::NONE,
@@ -339,7 +340,7 @@ impl Scenario {
             checkpoint_us: 50 * MILLI..=100 * MILLI,
             map_write_us: 500..=MILLI,
             check_every: 0,
-            limits: Limits { overlay_bytes: 64 << 20, overlay_age: Duration::from_secs(60) },
+            limits: Limits::new(64 << 20, Duration::from_secs(60)),
             proposed_bytes: 32 << 20,
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
@@ -612,7 +613,7 @@ impl Scenario {
         (self.partitions, self.keys, self.clients, self.forward) = (4, 12, 8, 1000);
         (self.think_us, self.value_bytes) = (MILLI..=*rng.pick(&[60, 300]) * MILLI, 0..=32);
         self.sync_us = 200..=3 * MILLI;
-        self.limits = Limits { overlay_bytes: 4 << 20, overlay_age: Duration::from_secs(35) };
+        self.limits = Limits::new(4 << 20, Duration::from_secs(35));
         (self.proposed_bytes, self.log_budget, self.check_every) = (1 << 20, LogBudget::default(), 256);
     }
 
@@ -622,7 +623,7 @@ impl Scenario {
         self.down_us = MILLI..=1000 * MILLI;
         self.think_us = MILLI..=20 * MILLI;
         self.sync_us = 200..=2 * MILLI;
-        self.limits = Limits { overlay_bytes: 16 << 10, overlay_age: Duration::from_millis(300) };
+        self.limits = Limits::new(16 << 10, Duration::from_millis(300));
         self.command_gap_us = Some(50 * MILLI..=800 * MILLI);
         let usual =
             [(3, Kind::Crash), (2, Kind::Cut), (2, Kind::CutOneWay), (2, Kind::Pause), (3, Kind::HitMovingLeader)];
@@ -716,7 +717,7 @@ impl Scenario {
                 self.fault_gap_us = 50 * MILLI..=800 * MILLI;
                 self.down_us = MILLI..=200 * MILLI;
                 self.checkpoint_us = 100 * MILLI..=600 * MILLI;
-                self.limits = Limits { overlay_bytes: 64 << 10, overlay_age: Duration::from_millis(100) };
+                self.limits = Limits::new(64 << 10, Duration::from_millis(100));
                 self.think_us = MILLI..=20 * MILLI;
             }
             _ => {}

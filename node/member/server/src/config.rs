@@ -203,11 +203,12 @@ pub struct Config {
     pub slow_request_threshold: SlowThreshold,
 }
 
-/// Limits of an overlay. It is written to redb when it reaches either one.
+/// Limits of an overlay. It is written to redb when it reaches its size or its age.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Overlay {
     pub max_bytes: OverlaySize,
     pub max_age: OverlayAge,
+    pub max_age_under_load: OverlayAge,
 }
 
 /// Logging settings.
@@ -257,6 +258,7 @@ settings! {
     allowed_origins: Origins = "allowed_origins" "ANNULUS_ALLOWED_ORIGINS";
     overlay.max_bytes: OverlaySize = "overlay.max_bytes" "ANNULUS_OVERLAY_MAX_BYTES";
     overlay.max_age: OverlayAge = "overlay.max_age" "ANNULUS_OVERLAY_MAX_AGE";
+    overlay.max_age_under_load: OverlayAge = "overlay.max_age_under_load" "ANNULUS_OVERLAY_MAX_AGE_UNDER_LOAD";
     on_damage: OnDamage = "on_damage" "ANNULUS_ON_DAMAGE";
     cache_bytes: CacheSize = "cache_bytes" "ANNULUS_CACHE_BYTES";
     max_move_rate: MoveRate = "max_move_rate" "ANNULUS_MAX_MOVE_RATE";
@@ -321,6 +323,7 @@ pub struct Partial {
 pub struct PartialOverlay {
     pub max_bytes: Option<OverlaySize>,
     pub max_age: Option<OverlayAge>,
+    pub max_age_under_load: Option<OverlayAge>,
 }
 
 /// A layer of [`Log`].
@@ -390,6 +393,7 @@ impl Partial {
         let overlay = Overlay {
             max_bytes: self.overlay.max_bytes.unwrap_or(Size(lane.overlay as u64)),
             max_age: self.overlay.max_age.unwrap_or(Span(5000)),
+            max_age_under_load: self.overlay.max_age_under_load.or(self.overlay.max_age).unwrap_or(Span(20_000)),
         };
         let clients = self.clients.unwrap_or_default();
         check_tls(&self.tls, clients)?;

@@ -14,6 +14,11 @@
 //!
 //! A checkpoint that reads its pages from the disk takes longer than the next overlay needs to fill. At full speed, writes would then stop
 //! for many seconds, and fail.
+//!
+//! # Why a large overlay may get older
+//!
+//! Many scattered changes touch most pages of their tables. Further changes then add little to the cost of the checkpoint. A small overlay
+//! is cheap to write, and waiting would only lengthen the WAL that a restart reads.
 
 use std::time::Duration;
 
@@ -23,6 +28,8 @@ use crate::time::Instant;
 
 /// Maximum age of an overlay on a full disk, or while many pages are unused. A checkpoint frees the space of deleted keys.
 const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
+/// An overlay with this fraction of its size limit gets the whole [`Limits::overlay_age_under_load`].
+const LOADED_DIVISOR: usize = 4;
 /// Up to this rate of writes, a checkpoint keeps up with one read at a time.
 const CALM_BYTES_PER_MS: u128 = 32;
 /// After this time, a checkpoint is urgent in any case.
@@ -46,6 +53,22 @@ pub const FULL_PROGRESS: u32 = 1024;
 pub struct Limits {
     pub overlay_bytes: usize,
     pub overlay_age: Duration,
+    /// Replaces `overlay_age` for a large overlay, if it is higher. A smaller overlay gets a proportional part of it.
+    pub overlay_age_under_load: Duration,
+}
+
+impl Limits {
+    /// Returns limits whose age does not depend on the size of the overlay.
+    pub const fn new(overlay_bytes: usize, overlay_age: Duration) -> Self {
+        Self { overlay_bytes, overlay_age, overlay_age_under_load: Duration::ZERO }
+    }
+
+    /// Whether an overlay of this size may get older than `age`, because the lane is under load.
+    fn allows_under_load(&self, age: Duration, bytes: usize) -> bool {
+        let loaded_bytes = self.overlay_bytes / LOADED_DIVISOR;
+        age.as_millis() * (loaded_bytes as u128)
+            < self.overlay_age_under_load.as_millis() * bytes.min(loaded_bytes) as u128
+    }
 }
 
 /// Whether another checkpoint would return space to the file system, even without changes.
@@ -277,7 +300,8 @@ impl<D: CheckpointSpace> Checkpoints<D> {
         }
         let age = now.since(self.overlay_since);
         let frees_space = self.disk == DiskState::Full || self.follow_up == FollowUp::Soon;
-        let is_old = age >= self.limits.overlay_age || frees_space && age >= RELEASING_MAX_AGE;
+        let may_wait = || self.disk == DiskState::Enough && self.limits.allows_under_load(age, state.overlay_bytes());
+        let is_old = age >= self.limits.overlay_age && !may_wait() || frees_space && age >= RELEASING_MAX_AGE;
         self.is_due =
             !self.is_running() && has_work && (self.is_behind || bytes >= self.limits.overlay_bytes || is_old);
     }

@@ -14,7 +14,7 @@ use crate::replica::Settings;
 use crate::state::{MemoryState, State, TableId};
 
 const PROPOSED: usize = 3000;
-const LIMITS: Limits = Limits { overlay_bytes: 40_000, overlay_age: Duration::from_secs(60) };
+const LIMITS: Limits = Limits::new(40_000, Duration::from_secs(60));
 
 /// Space for an overlay and entries of this size. A running checkpoint is half done.
 struct Space(usize);
@@ -313,6 +313,21 @@ fn a_checkpoint_is_due_for_a_large_or_old_overlay_or_a_long_wal() {
     };
     assert!(is_due(40_000, 0, 0) && is_due(1, 60, 0) && is_due(1, 0, 100_000));
     assert!(!is_due(39_999, 59, 99_999) && !is_due(0, 60, 100_000));
+}
+
+#[test]
+fn under_load_a_larger_overlay_gets_older_unless_it_is_full() {
+    let due_after_seconds = |under_load, bytes| {
+        let limits = Limits { overlay_age_under_load: Duration::from_secs(under_load), ..LIMITS };
+        let (mut checkpoints, state) = (Checkpoints::new(Space(50_000), limits, 100_000, Instant(0)), overlay(bytes));
+        (0..1000).step_by(10).find(|seconds| {
+            checkpoints.update_due(Instant(seconds * 1_000_000), &state);
+            checkpoints.is_due()
+        })
+    };
+    let sizes = [100, 2000, 4800, 10_000, 30_000, 40_000];
+    assert_eq!(sizes.map(|bytes| due_after_seconds(240, bytes)), [60, 60, 120, 240, 240, 0].map(Some));
+    assert_eq!(sizes.map(|bytes| due_after_seconds(10, bytes)), [60, 60, 60, 60, 60, 0].map(Some));
 }
 
 #[test]

@@ -25,6 +25,7 @@ fn a_small_file_gets_the_defaults() {
     assert_eq!(config.weight.get(), 100);
     assert_eq!(config.overlay.max_bytes.to_string(), "32MiB");
     assert_eq!(config.overlay.max_age.to_string(), "5s");
+    assert_eq!(config.overlay.max_age_under_load.to_string(), "20s");
     assert_eq!(config.cache_bytes.to_string(), "64MiB");
     assert_eq!(config.election_timeout.to_string(), "500ms");
     assert_eq!(config.max_value_bytes.as_usize(), 1024 * 1024);
@@ -54,7 +55,7 @@ fn errors_in_a_file_have_line_and_column() {
         ("name: n1\ndatta: /data\n", "annulus.yaml:2:1: unknown field `datta`, expected one of `name`, `zone`"),
         (
             "overlay:\n  max_size: 1MiB\n",
-            "annulus.yaml:2:3: overlay: unknown field `max_size`, expected `max_bytes` or `max_age`",
+            "annulus.yaml:2:3: overlay: unknown field `max_size`, expected one of `max_bytes`, `max_age`, `max_age_under_load`",
         ),
         (
             "name: n1\noverlay:\n  max_age: 5\n",
@@ -104,6 +105,7 @@ fn flags_override_environment_which_overrides_file() {
         (config.overlay.max_bytes.to_string(), config.overlay.max_age.to_string()),
         ("8MiB".into(), "1s".into())
     );
+    assert_eq!(config.overlay.max_age_under_load, config.overlay.max_age);
 }
 
 #[test]

@@ -500,6 +500,7 @@ fn spawn_lanes(
                 awaits_restore: config.await_restore,
                 overlay_max_bytes: config.overlay.max_bytes.as_usize(),
                 overlay_max_age: config.overlay.max_age.get(),
+                overlay_max_age_under_load: config.overlay.max_age_under_load.get(),
                 check_interval: config.check_interval.get(),
                 check_bytes_per_second: config.check_rate.as_usize() as u64,
                 slow_request_threshold: config.slow_request_threshold.get(),

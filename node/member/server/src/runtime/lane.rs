@@ -64,6 +64,8 @@ pub struct LaneSetup {
     /// A checkpoint is due when the overlay reaches this size or `overlay_max_age`.
     pub overlay_max_bytes: usize,
     pub overlay_max_age: Duration,
+    /// See [`Limits::overlay_age_under_load`].
+    pub overlay_max_age_under_load: Duration,
     /// Time between two checks of a partition, or zero for none.
     pub check_interval: Duration,
     /// Rate limit for the reads of regular checks.
@@ -112,7 +114,11 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let space = checkpointer.space();
     watch_volume(setup.lane, &space, &setup.shared, setup.clock);
     let syncs = Arc::clone(&setup.shared.health.syncs);
-    let limits = Limits { overlay_bytes: setup.overlay_max_bytes, overlay_age: setup.overlay_max_age };
+    let limits = Limits {
+        overlay_bytes: setup.overlay_max_bytes,
+        overlay_age: setup.overlay_max_age,
+        overlay_age_under_load: setup.overlay_max_age_under_load,
+    };
     let flow = FlowControl::new(&mut lane, space, setup.budgets.flow, limits, now);
     let inbox = Arc::new(Inbox::new(Arc::clone(flow.queued())));
     start_readers(setup.lane, lane.state().read_pool(), &inbox, setup.budgets.flow.fetched_pages);

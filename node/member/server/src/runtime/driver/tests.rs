@@ -88,6 +88,7 @@ impl Store {
             move_bytes_per_second: 1 << 20,
             overlay_max_bytes: 256 << 10,
             overlay_max_age: Duration::from_secs(3600),
+            overlay_max_age_under_load: Duration::ZERO,
             check_interval: Duration::ZERO,
             check_bytes_per_second: 1 << 20,
         };
