@@ -1,5 +1,6 @@
 //! The program behind `just bench`. It prints the table to stdout, and its progress to stderr.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -48,9 +49,9 @@ struct Arguments {
     /// Number of rounds for each operation and store
     #[arg(long, value_name = "COUNT", default_value_t = 5, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Measured time of a round
-    #[arg(long, default_value_t = 6, value_parser = value_parser!(u64).range(1..=3600))]
-    seconds: u64,
+    /// Measured time of a round [default: 25 for put, lock and txn, so that each round has a checkpoint; otherwise 6]
+    #[arg(long, value_parser = value_parser!(u64).range(1..=3600))]
+    seconds: Option<u64>,
     /// Time before the measurement of each round
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = value_parser!(u64).range(..=3600))]
     warm_up: u64,
@@ -67,6 +68,26 @@ struct Arguments {
     /// Also write an SVG bar chart to this file
     #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
+}
+
+impl Arguments {
+    /// A member delays the checkpoint of many changes by up to 20 s. A shorter round would not include that work.
+    fn seconds_of(&self, operation: Operation) -> u64 {
+        self.seconds.unwrap_or(match operation {
+            Operation::Put | Operation::Lock | Operation::Txn => 25,
+            Operation::Get | Operation::Update => 6,
+        })
+    }
+
+    fn load_of(&self, operation: Operation) -> Load {
+        Load {
+            clients: self.clients,
+            keys: self.keys,
+            value_bytes: self.value as usize,
+            warm_up: Duration::from_secs(self.warm_up),
+            duration: Duration::from_secs(self.seconds_of(operation)),
+        }
+    }
 }
 
 #[tokio::main]
@@ -96,26 +117,19 @@ async fn run(arguments: &Arguments) -> Result<()> {
 }
 
 async fn compare(arguments: &Arguments) -> Result<()> {
-    let load = Load {
-        clients: arguments.clients,
-        keys: arguments.keys,
-        value_bytes: arguments.value as usize,
-        warm_up: Duration::from_secs(arguments.warm_up),
-        duration: Duration::from_secs(arguments.seconds),
-    };
     let mut stores = start_stores(arguments).await?;
     let method = describe_method(arguments, &stores);
     report(&method);
     for store in &mut stores {
         report(&format!("Filling {}", store.name()));
-        load.fill(store).await?;
+        arguments.load_of(Operation::Put).fill(store).await?;
         if arguments.pause {
             store.pause();
         }
     }
     let mut comparisons = Vec::new();
     for &operation in &arguments.operations {
-        comparisons.push(alternate(load, operation, arguments, &mut stores).await?);
+        comparisons.push(alternate(operation, arguments, &mut stores).await?);
     }
     write!(io::stdout(), "{method}\n\n{}", table(&comparisons)).context("can't print the table")?;
     if let Some(path) = &arguments.chart {
@@ -152,18 +166,13 @@ async fn start_stores(arguments: &Arguments) -> Result<Vec<Store>> {
 }
 
 /// Measures one operation on all stores in turn. Each round starts with another store.
-async fn alternate(
-    load: Load,
-    operation: Operation,
-    arguments: &Arguments,
-    stores: &mut [Store],
-) -> Result<Comparison> {
+async fn alternate(operation: Operation, arguments: &Arguments, stores: &mut [Store]) -> Result<Comparison> {
     let (rounds, mut samples) = (arguments.rounds, vec![Vec::new(); stores.len()]);
     for round in 0..rounds as usize {
         for turn in 0..stores.len() {
             let index = (round + turn) % stores.len();
             stores[index].resume().await;
-            let sample = load.measure(&mut stores[index], operation).await?;
+            let sample = arguments.load_of(operation).measure(&mut stores[index], operation).await?;
             if arguments.pause {
                 stores[index].pause();
             }
@@ -176,7 +185,9 @@ async fn alternate(
 }
 
 fn describe_method(arguments: &Arguments, stores: &[Store]) -> String {
-    let Arguments { rounds, seconds, warm_up, clients, value, .. } = arguments;
+    let Arguments { rounds, warm_up, clients, value, .. } = arguments;
+    let seconds = BTreeSet::from_iter(arguments.operations.iter().map(|operation| arguments.seconds_of(*operation)));
+    let seconds = Vec::from_iter(seconds.iter().map(u64::to_string)).join(" or ");
     let versions: Vec<String> = stores.iter().map(|store| format!("{} {}", store.name(), store.version())).collect();
     let (versions, machine, keys) = (versions.join(", "), describe_machine(), number(arguments.keys.into()));
     format!(

@@ -16,7 +16,8 @@ const callers = 64
 
 var (
 	rounds       = flag.Int("rounds", 5, "number of rounds for each store")
-	roundTime    = flag.Duration("round", 4*time.Second, "duration of a round of BenchmarkCallers")
+	roundTime    = flag.Duration("round", 4*time.Second, "duration of a round of gets in BenchmarkCallers")
+	putRoundTime = flag.Duration("put-round", 25*time.Second, "duration of a round of puts, which must include a checkpoint of Annulus")
 	keyCount     = flag.Int("keys", 100_000, "number of keys in BenchmarkCallers")
 	loadCount    = flag.Int("load", 3_000_000, "number of keys in BenchmarkLoad")
 	transactions = flag.Int("transactions", 16, "number of concurrent transactions that load etcd")
@@ -36,14 +37,14 @@ func BenchmarkCallers(b *testing.B) {
 	}
 	b.Run("put", func(b *testing.B) {
 		compare(b, func(side int) float64 {
-			return callRate(b, func(ctx context.Context) error {
+			return callRate(b, *putRoundTime, func(ctx context.Context) error {
 				return stores[side].put(ctx, keys[rand.IntN(len(keys))], valueOf(rand.IntN(len(letters))))
 			})
 		})
 	})
 	b.Run("get", func(b *testing.B) {
 		compare(b, func(side int) float64 {
-			return callRate(b, func(ctx context.Context) error {
+			return callRate(b, *roundTime, func(ctx context.Context) error {
 				size, err := stores[side].get(ctx, keys[rand.IntN(len(keys))])
 				if err == nil && size != valueBytes {
 					err = fmt.Errorf("a value has %d bytes", size)
@@ -66,11 +67,11 @@ func BenchmarkLoad(b *testing.B) {
 }
 
 // callRate returns the calls per second of one round.
-func callRate(b *testing.B, call func(context.Context) error) float64 {
+func callRate(b *testing.B, duration time.Duration, call func(context.Context) error) float64 {
 	var calls atomic.Int64
 	var isOver atomic.Bool
 	began := time.Now()
-	defer time.AfterFunc(*roundTime, func() { isOver.Store(true) }).Stop()
+	defer time.AfterFunc(duration, func() { isOver.Store(true) }).Stop()
 	check(b, concurrently(b.Context(), callers, func(ctx context.Context) error {
 		for ; !isOver.Load(); calls.Add(1) {
 			if err := call(ctx); err != nil {
