@@ -390,10 +390,11 @@ impl Partial {
         let name = self.name.filter(|name| !name.is_empty());
         let budgets = Budgets::of_process();
         let lane = budgets.of_lane(budgets.new_lanes(self.lanes.map(|lanes| lanes.as_usize())));
+        let max_age = self.overlay.max_age.unwrap_or(Span(5000));
         let overlay = Overlay {
             max_bytes: self.overlay.max_bytes.unwrap_or(Size(lane.overlay as u64)),
-            max_age: self.overlay.max_age.unwrap_or(Span(5000)),
-            max_age_under_load: self.overlay.max_age_under_load.or(self.overlay.max_age).unwrap_or(Span(20_000)),
+            max_age,
+            max_age_under_load: self.overlay.max_age_under_load.unwrap_or(Span((4 * max_age.0).min(DAY_MS))),
         };
         let clients = self.clients.unwrap_or_default();
         check_tls(&self.tls, clients)?;

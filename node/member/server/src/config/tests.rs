@@ -105,7 +105,7 @@ fn flags_override_environment_which_overrides_file() {
         (config.overlay.max_bytes.to_string(), config.overlay.max_age.to_string()),
         ("8MiB".into(), "1s".into())
     );
-    assert_eq!(config.overlay.max_age_under_load, config.overlay.max_age);
+    assert_eq!(config.overlay.max_age_under_load.to_string(), "4s");
 }
 
 #[test]
