@@ -15,6 +15,8 @@ use crate::state::{MemoryState, State, TableId};
 
 const PROPOSED: usize = 3000;
 const LIMITS: Limits = Limits::new(40_000, Duration::from_secs(60));
+/// With at most this space, the disk is nearly full.
+const LOW_SPACE: usize = 30_000;
 
 /// Space for an overlay and entries of this size. A running checkpoint is half done.
 struct Space(usize);
@@ -23,7 +25,7 @@ impl CheckpointSpace for Space {
     type State = MemoryState;
 
     fn plan(&mut self, _: &MemoryState) -> (DiskState, u64) {
-        (DiskState::Enough, u64::MAX)
+        (if self.0 <= LOW_SPACE { DiskState::Low } else { DiskState::Enough }, u64::MAX)
     }
 
     fn total_bytes(&self) -> Option<u64> {
@@ -328,6 +330,18 @@ fn under_load_a_larger_overlay_gets_older_unless_it_is_full() {
     let sizes = [100, 2000, 4800, 10_000, 30_000, 40_000];
     assert_eq!(sizes.map(|bytes| due_after_seconds(240, bytes)), [60, 60, 120, 240, 240, 0].map(Some));
     assert_eq!(sizes.map(|bytes| due_after_seconds(10, bytes)), [60, 60, 60, 60, 60, 0].map(Some));
+}
+
+#[test]
+fn on_a_nearly_full_disk_an_overlay_gets_no_older_under_load() {
+    let is_due = |space| {
+        let limits = Limits { overlay_age_under_load: 4 * LIMITS.overlay_age, ..LIMITS };
+        let mut checkpoints = Checkpoints::new(Space(space), limits, 100_000, Instant(0));
+        checkpoints.apply_backpressure(&mut Store::new().lane);
+        checkpoints.update_due(Instant(0) + LIMITS.overlay_age, &overlay(20_000));
+        checkpoints.is_due()
+    };
+    assert!(is_due(LOW_SPACE) && !is_due(LOW_SPACE + 1));
 }
 
 #[test]
