@@ -235,11 +235,7 @@ impl Scenario {
             read_us: None,
             cache_bytes: 256 << 10,
             check_every: 1,
-            limits: Limits {
-                overlay_bytes: overlay,
-                overlay_age: Duration::from_millis(*rng.pick(&[300, 1000, 5000])),
-                overlay_age_under_load: Duration::ZERO,
-            },
+            limits: Limits::new(overlay, Duration::from_millis(*rng.pick(&[300, 1000, 5000]))),
             proposed_bytes: 0,
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
@@ -258,6 +254,8 @@ impl Scenario {
         // A few small writes fill the smallest budget. With the largest, inputs wait only for checkpoints.
         scenario.proposed_bytes = scenario.proposed_bytes.max(*rng.pick(&[1 << 10, 8 << 10, 1 << 20, 1 << 20]));
         scenario.draw_reads(profile, rng);
+        // As in the default settings of a member.
+        scenario.limits.overlay_age_under_load = 4 * scenario.limits.overlay_age;
         scenario
     }
 
