@@ -117,7 +117,8 @@ impl Edge {
             return Err(Problem::new(Kind::MethodNotAllowed, detail).allow(&methods));
         };
         if parts.headers.contains_key(LOCK) && !operation.is_fenced {
-            let detail = "`Annulus-Lock` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`";
+            let detail = "`Annulus-Lock` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`; \
+                in a batch, give each write a `fence` with its token";
             return Err(Problem::new(Kind::InvalidHeader, detail).with("header", LOCK.as_str()));
         }
         if is_relayed(port, route) {

@@ -1,10 +1,12 @@
 //! Bodies of `POST /v1/batch`.
 //!
-//! A request rejects `null` for a number or a condition, because JavaScript writes NaN in that way.
+//! A request rejects `null` for an option of a write, because JavaScript writes NaN in that way, and scripts an unset variable.
 
 use std::borrow::Cow;
+use std::fmt;
 
 use annulus_types::id::MemberId;
+use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -23,13 +25,52 @@ pub struct Batch<List> {
 }
 
 /// One request for one key.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum BatchItem {
     Get(BatchGet),
     Put(BatchWrite),
     Delete(BatchWrite),
+}
+
+/// Not derived, because serde_json would report an item without exactly one field as a syntax error.
+impl<'de> Deserialize<'de> for BatchItem {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(ItemVisitor)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(field_identifier, rename_all = "lowercase")]
+enum ItemField {
+    Get,
+    Put,
+    Delete,
+    #[serde(other)]
+    Other,
+}
+
+struct ItemVisitor;
+
+impl<'de> Visitor<'de> for ItemVisitor {
+    type Value = BatchItem;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with `get`, `put` or `delete`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<BatchItem, A::Error> {
+        let wrong =
+            || de::Error::custom("an item needs exactly one of `get`, `put` and `delete`, with its options inside");
+        let item = match fields.next_key()? {
+            Some(ItemField::Get) => BatchItem::Get(fields.next_value()?),
+            Some(ItemField::Put) => BatchItem::Put(fields.next_value()?),
+            Some(ItemField::Delete) => BatchItem::Delete(fields.next_value()?),
+            Some(ItemField::Other) | None => return Err(wrong()),
+        };
+        fields.next_key::<IgnoredAny>()?.map_or(Ok(item), |_| Err(wrong()))
+    }
 }
 
 /// Needs either `key` or `key_base64`.
@@ -71,7 +112,7 @@ pub struct BatchWrite {
     pub ttl_ms: Option<u64>,
     /// Preserves the current expiry time, if any. Cannot be combined with `ttl_ms`.
     #[cfg_attr(test, schemars(extend("enum" = [crate::txn::KEEP_TTL])))]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub ttl: Option<String>,
     /// The key must have this version. With 0, the key must not exist.
     #[cfg_attr(test, schemars(extend("format" = "int64")))]
@@ -84,7 +125,7 @@ pub struct BatchWrite {
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
     /// As the header `Idempotency-Key`. The retry of an item can also be a single request.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub idempotency_key: Option<String>,
     /// Time since the first attempt with this `idempotency_key`.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]

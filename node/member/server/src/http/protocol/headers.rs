@@ -80,7 +80,8 @@ impl<'a> Headers<'a> {
     /// Rejects a lock fence on a route that does not check it.
     pub(crate) fn no_fence(&self) -> Result<(), Problem> {
         self.fence.map_or(Ok(()), |_| {
-            let detail = "`Annulus-Fence` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`";
+            let detail = "`Annulus-Fence` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`; \
+                in a batch, give each write a `fence`";
             Err(Problem::new(Kind::InvalidHeader, detail).with("header", FENCE.as_str()))
         })
     }

@@ -106,13 +106,19 @@ fn a_malformed_batch_changes_nothing() {
         for items in [
             json!([]),
             json!(vec![&put; 257]),
-            json!([put, {"increment": {"key": "a"}}]),
             json!([put, {"delete": {"key": "a", "if_versoin": 1}}]),
             json!([put, {"delete": {"key": "a", "if_version": null}}]),
-            json!([put, {"get": {"key": "a"}, "delete": {"key": "a"}}]),
+            json!([put, {"delete": {"key": "a", "idempotency_key": null}}]),
+            json!([put, {"put": {"key": "a", "value": "", "ttl": null}}]),
         ] {
             let body = json!({ "items": items }).to_string();
             server.call("POST /v1/batch", &[], body.as_bytes()).await.problem(400, "invalid-json");
+        }
+        for item in [json!({}), json!(null), json!({"increment": {}}), json!({"get": {"key": "a"}, "timeout_ms": 5})] {
+            let response =
+                server.call("POST /v1/batch", &[], json!({"items": [put, item]}).to_string().as_bytes()).await;
+            response.problem(400, "invalid-json");
+            assert!(response.json()["detail"].as_str().unwrap().contains("`get`, `put`"), "{response:?}");
         }
         for header in ["If-Match: *", "Idempotency-Key: k", "Annulus-Fence: a=5"] {
             let body = json!({ "items": [put] }).to_string();
