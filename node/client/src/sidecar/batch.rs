@@ -122,17 +122,8 @@ impl Shared {
             BatchItem::Put(write) => (Method::PUT, write),
             BatchItem::Delete(write) => (Method::DELETE, write),
         };
-        let value = match (item.value, item.value_base64) {
-            (text, base64) if method == Method::PUT => bytes("value", text, base64)?,
-            (None, None) => Bytes::new(),
-            _ => return Err(invalid("a delete must have no value and no TTL")),
-        };
-        if item.if_version.is_some() && item.if_exists.is_some() {
-            return Err(Problem::new(
-                Kind::InvalidCondition,
-                "an item can have only one of `if_version` and `if_exists`",
-            ));
-        }
+        batch::check_write(&item, method == Method::PUT)?;
+        let value = if method == Method::PUT { bytes("value", item.value, item.value_base64)? } else { Bytes::new() };
         let encode = |text: String| percent_encode(text.as_bytes(), SEGMENT).to_string();
         let parameters = [
             ("consistency", consistency.map(encode)),

@@ -68,6 +68,19 @@ async fn oversized_response_is_reported_and_not_retried() {
 }
 
 #[tokio::test]
+async fn items_that_a_member_would_reject_are_not_relayed() {
+    let fake = Fake::start([]).await;
+    let sidecar = sidecar(&fake).await;
+    for (field, value) in [("ttl", json!("5s")), ("idempotency_age_ms", json!(5)), ("idempotency_key", json!("a\nb"))] {
+        let body = json!({"items": [{"put": {"key": "a", "value": "", field: value}}]}).to_string();
+        let head = "POST /v1/batch HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length:";
+        let answer = send(sidecar, &format!("{head} {}\r\n\r\n{body}", body.len())).await;
+        assert!(answer.contains("problems/invalid-json") && answer.contains(&format!("`{field}`")), "{answer}");
+    }
+    assert!(fake.seen().is_empty());
+}
+
+#[tokio::test]
 async fn exhausted_memory_rejects_requests_and_responses_with_429() {
     let most = MIN_MEMORY / 8 * 7;
     let fake = Fake::start([long(most), long(most)]).await;

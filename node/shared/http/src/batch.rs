@@ -17,9 +17,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use annulus_api::BoundedList;
-use annulus_api::batch::{BatchItem, BatchResult, RESULTS_TYPE};
+use annulus_api::batch::{BatchItem, BatchResult, BatchWrite, RESULTS_TYPE};
 use annulus_api::text;
-use annulus_types::key::MAX_BATCH_ITEMS;
+use annulus_api::txn::KEEP_TTL;
+use annulus_types::key::{MAX_BATCH_ITEMS, MAX_IDEMPOTENCY_KEY_BYTES};
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use serde::Serialize;
@@ -62,6 +63,38 @@ pub fn admit(items: &Items, memory: &Memory, reservation: &mut Reservation) -> R
         return Err(Problem::new(Kind::BodyTooLarge, detail).with("limit", limit));
     }
     if reservation.grow(items.count * ITEM_BYTES) { Ok(()) } else { Err(memory.exhausted()) }
+}
+
+/// Rejects a write whose fields contradict each other, or that could not be repeated as a single request.
+pub fn check_write(item: &BatchWrite, is_put: bool) -> Result<(), Problem> {
+    let invalid = |detail: &'static str| Err(Problem::new(Kind::InvalidJson, detail));
+    let has_value = item.value.is_some() || item.value_base64.is_some();
+    if !is_put && (has_value || item.ttl_ms.is_some() || item.ttl.is_some()) {
+        return invalid("a delete must have no value and no TTL");
+    }
+    if item.ttl.as_deref().is_some_and(|ttl| ttl != KEEP_TTL || item.ttl_ms.is_some()) {
+        return invalid("`ttl` must be \"keep\". To set a TTL, send `ttl_ms` instead, such as 30000. Do not send both");
+    }
+    if item.if_version.is_some() && item.if_exists.is_some() {
+        return Err(Problem::new(Kind::InvalidCondition, "an item can have only one of `if_version` and `if_exists`"));
+    }
+    // Without an early exit, the compiler checks many bytes at once.
+    let has_control =
+        |key: &str| key.bytes().fold(false, |found, byte| found | byte.is_ascii_control() & (byte != b'\t'));
+    match idempotency_key(item) {
+        None if item.idempotency_age_ms.is_some() => invalid("`idempotency_age_ms` needs an `idempotency_key`"),
+        Some(key) if !(1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len()) || has_control(key) => {
+            let detail =
+                format!("`idempotency_key` must have 1 to {MAX_IDEMPOTENCY_KEY_BYTES} bytes, and no control character");
+            Err(Problem::new(Kind::InvalidJson, detail))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the idempotency key without the blanks around it, which HTTP also removes from a header.
+pub fn idempotency_key(item: &BatchWrite) -> Option<&str> {
+    item.idempotency_key.as_deref().map(|key| key.trim_matches([' ', '\t']))
 }
 
 /// Encodes a result.

@@ -10,10 +10,9 @@ use std::time::Duration;
 use annulus_access::Can;
 use annulus_api::Id;
 use annulus_api::batch::{Batch, BatchGet, BatchItem, BatchResult, BatchWrite};
-use annulus_api::txn::KEEP_TTL;
 use annulus_core::id::GroupId;
 use annulus_core::lane::Operation;
-use annulus_core::partition::{Change, Condition, Key, MAX_IDEMPOTENCY_KEY_BYTES, Write};
+use annulus_core::partition::{Change, Condition, Key, Write};
 use annulus_http::batch::{self, Items};
 use annulus_http::{Exchange, Kind, Problem, RequestBody, Response};
 use annulus_types::key::MAX_BATCH_BODY_BYTES;
@@ -120,15 +119,16 @@ impl<R: Router> Running<'_, R> {
     async fn write(&mut self, item: &mut BatchWrite, is_put: bool) -> Result<(StatusCode, Bytes), Problem> {
         let (edge, visit) = (&*self.shared.edge, self.visit);
         let (key, group) = self.key(Can::Write, item.key.take(), item.key_base64.take())?;
+        batch::check_write(item, is_put)?;
         let change = change(item, is_put, edge.resources.limits.max_value_bytes)?;
         if matches!(change, Change::Update { .. }) {
             Box::pin(edge.check_level(2, "`ttl=keep`")).await?;
         }
-        let (conditions, timeout) = (Conditions::of(condition(item)?), self.timeout(item.timeout_ms)?);
+        let (conditions, timeout) = (Conditions::of(condition(item)), self.timeout(item.timeout_ms)?);
         let claim = item.fence.as_deref().map(|fence| Claim::read(fence.as_bytes())).transpose()?;
         let lock = claim.as_ref().map(|claim| claim.lock.clone());
         lock.iter().try_for_each(|lock| visit.caller().check(Can::Hold, lock.bytes()))?;
-        let idempotency_key = idempotency_key(item)?.map(|key| visit.caller().idempotency_key(key.as_bytes()));
+        let idempotency_key = batch::idempotency_key(item).map(|key| visit.caller().idempotency_key(key.as_bytes()));
         let age_ms = kv::supported_age_ms(edge, item.idempotency_age_ms.unwrap_or(0))?;
         let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
         let hide =
@@ -164,42 +164,25 @@ impl<R: Router> Running<'_, R> {
 }
 
 fn change(item: &mut BatchWrite, is_put: bool, max_value_bytes: usize) -> Result<Change, Problem> {
-    let (text, base64) = (item.value.take(), item.value_base64.take());
     if !is_put {
-        let is_plain = text.is_none() && base64.is_none() && item.ttl_ms.is_none() && item.ttl.is_none();
-        return if is_plain { Ok(Change::Delete) } else { Err(invalid("a delete must have no value and no TTL")) };
+        return Ok(Change::Delete);
     }
-    let value = bytes("value", text, base64)?;
+    let value = bytes("value", item.value.take(), item.value_base64.take())?;
     if value.len() > max_value_bytes {
         return Err(kv::too_large(max_value_bytes));
     }
-    match (item.ttl_ms, item.ttl.as_deref()) {
-        (number, None) => {
-            Ok(Change::Put { value, ttl_ms: number.map(|number| ttl_ms("ttl_ms", &number.into())).transpose()? })
-        }
-        (None, Some(KEEP_TTL)) => Ok(Change::Update { value }),
-        _ => {
-            Err(invalid("`ttl` must be \"keep\". To set a TTL, send `ttl_ms` instead, such as 30000. Do not send both"))
-        }
+    if item.ttl.is_some() {
+        return Ok(Change::Update { value });
     }
+    Ok(Change::Put { value, ttl_ms: item.ttl_ms.map(|number| ttl_ms("ttl_ms", &number.into())).transpose()? })
 }
 
-fn condition(item: &BatchWrite) -> Result<Condition, Problem> {
+fn condition(item: &BatchWrite) -> Condition {
     match (item.if_version, item.if_exists) {
-        (None, None) => Ok(Condition::Always),
-        (Some(version), None) => Ok(of_version(version)),
-        (None, Some(exists)) => Ok(if exists { Condition::Exists } else { Condition::Absent }),
-        _ => Err(Problem::new(Kind::InvalidCondition, "an item can have only one of `if_version` and `if_exists`")),
-    }
-}
-
-fn idempotency_key(item: &BatchWrite) -> Result<Option<&str>, Problem> {
-    match item.idempotency_key.as_deref() {
-        None if item.idempotency_age_ms.is_some() => Err(invalid("`idempotency_age_ms` needs an `idempotency_key`")),
-        Some(key) if !(1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len()) => {
-            Err(invalid(format!("`idempotency_key` must have 1 to {MAX_IDEMPOTENCY_KEY_BYTES} bytes")))
-        }
-        key => Ok(key),
+        (Some(version), _) => of_version(version),
+        (None, Some(true)) => Condition::Exists,
+        (None, Some(false)) => Condition::Absent,
+        (None, None) => Condition::Always,
     }
 }
 

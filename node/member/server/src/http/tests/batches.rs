@@ -48,7 +48,7 @@ fn each_item_gets_the_response_of_a_single_request() {
 fn the_retry_of_an_item_as_a_single_request_is_the_same_write() {
     client_port(async |server| {
         server.fake.set_level(3);
-        let put = json!({"key": "a", "value": "v", "ttl_ms": 30_000, "if_version": 5, "idempotency_key": "k",
+        let put = json!({"key": "a", "value": "v", "ttl_ms": 30_000, "if_version": 5, "idempotency_key": " k ",
             "idempotency_age_ms": 2000, "timeout_ms": 900});
         batch(&server, json!([{ "put": put }])).await;
         let headers = ["If-Match: \"5\"", "Idempotency-Key: k", "Idempotency-Age: 2s"];
@@ -89,6 +89,7 @@ fn an_invalid_item_fails_alone() {
             (json!({"delete": {"key": "a", "ttl_ms": 1}}), "invalid-json"),
             (json!({"delete": {"key": "a", "if_version": 1, "if_exists": true}}), "invalid-condition"),
             (json!({"delete": {"key": "a", "idempotency_age_ms": 1}}), "invalid-json"),
+            (json!({"delete": {"key": "a", "idempotency_key": "a\nb"}}), "invalid-json"),
             (json!({"delete": {"key": "a", "fence": "job"}}), "invalid-header"),
             (json!({"delete": {"key": "a", "fence": "job=1"}}), "stale-token"),
         ] {
