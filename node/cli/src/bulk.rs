@@ -66,6 +66,11 @@ pub(crate) async fn delete_prefix(arguments: args::Delete) -> Result<(), Failure
                 "not finished: at least {} were deleted, and perhaps up to {PAGE} more. Run the command again to delete the rest.",
                 keys(total)
             )).see(troubleshooting::OUTCOME_UNKNOWN),
+            // An attempt that got no response may have deleted keys.
+            failure if total == 0 => {
+                eprintln!("annulus: the store confirmed no deletion before this error");
+                failure
+            }
             failure => {
                 eprintln!("annulus: at least {} were deleted before this error", keys(total));
                 failure

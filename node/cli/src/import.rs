@@ -30,6 +30,8 @@ use crate::interrupt::{INTERRUPTED, signalled};
 
 /// The thread passes on lines together, up to this size.
 const CHUNK_BYTES: usize = 64 * 1024;
+/// Many lines are written at the same time.
+const LATER_LINES: &str = "Later lines may already be written.";
 
 type Lines = Vec<io::Result<Vec<u8>>>;
 
@@ -63,12 +65,20 @@ pub(crate) async fn import(arguments: args::Import) -> Result<(), Failure> {
             Ok(())
         }
         Some(Err(Stopped::Line(failure))) => Err(failure),
+        Some(Err(Stopped::Store(failure @ (Failure::Usage(_) | Failure::Refused(_))))) => {
+            let (line, after) = (import.next, import.next + 1);
+            eprintln!(
+                "annulus: line {line} was rejected. {import}. Continue with --from {line} after you have corrected the cause, or skip \
+                 the line with --from {after}. {LATER_LINES}"
+            );
+            Err(failure)
+        }
         Some(Err(Stopped::Store(failure))) => {
-            eprintln!("annulus: {import}. Continue with --from {}.", import.next);
+            eprintln!("annulus: {import}. Continue with --from {}. {LATER_LINES}", import.next);
             Err(failure)
         }
         None => {
-            eprintln!("annulus: interrupted. {import}. Continue with --from {}.", import.next);
+            eprintln!("annulus: interrupted. {import}. Continue with --from {}. {LATER_LINES}", import.next);
             Err(Failure::Code(INTERRUPTED))
         }
     }

@@ -48,6 +48,12 @@ async fn export_and_import_preserve_keys_and_ttls() {
     fs::write(folder.path().join("keys"), lines + &repeated).expect("a file");
     shell.run("import keys", 0);
     assert_eq!(shell.run("get same", 0).0, "299", "the last line of a key wins");
+
+    let rejected = ["before", "", "after"].map(|key| format!("{{\"key\":\"{key}\",\"value\":\"1\"}}\n"));
+    fs::write(folder.path().join("keys"), rejected.concat()).expect("a file");
+    let message = shell.run("import keys", 2).1;
+    assert!(message.contains("line 2 was rejected") && message.contains("skip the line with --from 3"), "{message}");
+    assert!(shell.run("import keys --from 3", 0).1.contains("Imported 1 key"));
 }
 
 #[tokio::test]

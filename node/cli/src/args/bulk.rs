@@ -47,8 +47,8 @@ pub(crate) struct Export {
 }
 
 const IMPORT: &str = "Reads the output of `annulus export`. Each key gets the TTL that remained at the time of the export. If the \
- import fails, the error names the line to resume at with --from LINE. Importing a key twice writes the same \
- value again.";
+ import fails, the error names the line to resume at with --from LINE. Other lines may be written by then, \
+ whatever the exit code. Importing a key twice writes the same value again.";
 
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT)]
