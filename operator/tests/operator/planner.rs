@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
-use annulus_operator::clusters::model::{Member, START_SECONDS};
+use annulus_operator::clusters::model::{Member, Observed, START_SECONDS, Store};
 use annulus_operator::clusters::plan::{Action, Gate, PartitionsAtRisk, Step, partitions_at_risk, plan};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -78,6 +78,48 @@ fn scale_down_can_be_cancelled_halfway() {
     world.spec.replicas = 3;
     world.settle(300);
     assert_eq!(world.names().len(), 3);
+}
+
+/// Returns the state that the operator sees just after an election, when the map leader has no report from `names` yet.
+fn without_reports_from(world: &World, names: &[String]) -> Observed {
+    let mut observed = world.observe();
+    let Store::Known(view) = &mut observed.store else { panic!("{:?}", world.log) };
+    for member in view.plan.members.iter_mut().filter(|member| names.contains(&member.name)) {
+        member.heard_ms = None;
+    }
+    observed
+}
+
+#[test]
+fn a_new_map_leader_does_not_change_who_leaves_or_returns() {
+    let mut world = running_world(json!({"partitions": 16, "replicas": 5}));
+    let names = world.names();
+    for replicas in [3, 5] {
+        world.spec.replicas = replicas;
+        let informed = plan(&world.observe());
+        assert!(matches!(informed.step, Some(Step::SetMembers { .. })), "{informed:?}");
+        for unheard in names.chunks(1).chain([&names[..]]) {
+            let planned = plan(&without_reports_from(&world, unheard));
+            assert_eq!((&planned.step, &planned.actions), (&informed.step, &informed.actions), "{unheard:?}");
+        }
+        world.operate();
+    }
+}
+
+#[test]
+fn a_silent_leaving_member_does_not_return_under_a_new_map_leader() {
+    let mut world = running_world(json!({"partitions": 16, "replicas": 4}));
+    let names = world.names();
+    world.remove = vec![names[0].clone()];
+    world.spec.replicas = 3;
+    world.operate();
+    world.remove.clear();
+    world.spec.replicas = 4;
+    let mut observed = without_reports_from(&world, &names);
+    observed.members.get_mut(&names[0]).unwrap().answer = None;
+    let planned = plan(&observed);
+    let creates_member = planned.actions.iter().any(|action| matches!(action, Action::CreateVolume { .. }));
+    assert!(planned.step.is_none() && creates_member, "{planned:?}");
 }
 
 #[test]

@@ -28,7 +28,14 @@ pub fn is_reachable(member: &PlannedMember) -> bool {
 
 /// Returns whether a member is reachable, and can store what it receives.
 pub(super) fn is_usable(observed: &Observed, member: &PlannedMember) -> bool {
-    is_reachable(member) && !is_hung(observed, member)
+    (is_reachable(member) || is_only_unreported(observed, member)) && !is_hung(observed, member)
+}
+
+/// Returns whether a member works, and only its first report to a new map leader is missing.
+fn is_only_unreported(observed: &Observed, member: &PlannedMember) -> bool {
+    let works =
+        |actual: &Member| actual.is_ready() && actual.id() == Some(member.id) && actual.links_down().next().is_none();
+    member.heard_ms.is_none() && observed.members.get(&member.name).is_some_and(works)
 }
 
 /// Returns whether a reachable member is caught up and is not terminating. Readiness is ignored if its node is down,
