@@ -371,6 +371,11 @@ impl Member {
             && self.pod.as_ref().is_some_and(|pod| pod.is_ready && !pod.node_is_down)
     }
 
+    /// Returns whether the member is ready and responds with this id.
+    pub(crate) fn is_ready_as(&self, id: MemberId) -> bool {
+        self.is_ready() && self.id() == Some(id)
+    }
+
     /// Returns whether the member is ready, and all its replicas have a leader and have caught up. A pod stays ready during
     /// elections and moves, so a step that takes another member away needs this.
     pub fn is_settled(&self) -> bool {

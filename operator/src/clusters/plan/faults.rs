@@ -17,8 +17,8 @@ pub(super) fn is_hung(observed: &Observed, member: &PlannedMember) -> bool {
 
 /// Returns whether a member takes part in the store, whatever the map leader hears of it. Without contact to others, it is not ready.
 pub(super) fn is_working(observed: &Observed, member: &PlannedMember) -> bool {
-    let serves = |actual: &Member| actual.is_ready() && actual.id() == Some(member.id);
-    observed.members.get(&member.name).is_some_and(|it| it.hung_ms.is_none() && (it.is_reported_by_peers || serves(it)))
+    let works = |it: &Member| it.hung_ms.is_none() && (it.is_reported_by_peers || it.is_ready_as(member.id));
+    observed.members.get(&member.name).is_some_and(works)
 }
 
 /// Reports a hung disk. `then` describes the consequence.

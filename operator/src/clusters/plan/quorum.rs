@@ -26,15 +26,14 @@ pub fn is_reachable(member: &PlannedMember) -> bool {
     member.heard_ms.is_some_and(|silent_ms| silent_ms < UNREACHABLE_AFTER_MS)
 }
 
-/// Returns whether a member is reachable, and can store what it receives.
+/// Returns whether a member is reachable or has just not reported yet, and can store what it receives.
 pub(super) fn is_usable(observed: &Observed, member: &PlannedMember) -> bool {
     (is_reachable(member) || is_only_unreported(observed, member)) && !is_hung(observed, member)
 }
 
 /// Returns whether a member works, and only its first report to a new map leader is missing.
 fn is_only_unreported(observed: &Observed, member: &PlannedMember) -> bool {
-    let works =
-        |actual: &Member| actual.is_ready() && actual.id() == Some(member.id) && actual.links_down().next().is_none();
+    let works = |actual: &Member| actual.is_ready_as(member.id) && actual.links_down().next().is_none();
     member.heard_ms.is_none() && observed.members.get(&member.name).is_some_and(works)
 }
 
