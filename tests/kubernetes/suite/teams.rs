@@ -158,6 +158,7 @@ async fn deny_the_data(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) {
     let result = format!("GET /v1/txn/{}", other.namespace);
     caller.expect(404, &result, "").await;
     sent.push(result);
+    sent.push(deny_the_items_of_a_batch(caller, team, other).await);
     sent.extend(deny_the_data_of_a_moment(caller, other).await);
     for (line, has_own) in [
         ("GET /v1/kv?values=true&limit=1000", true),
@@ -173,6 +174,26 @@ async fn deny_the_data(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) {
         let mut paths = sent.iter().filter_map(|line| line.strip_prefix(method)?.trim().split('?').next());
         assert!(paths.any(|path| Route::of(Port::Client, path) == route), "{method} of {route:?} is not tested");
     }
+}
+
+/// Each item has its own result, so the team still reads its own key. Returns the request.
+async fn deny_the_items_of_a_batch(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) -> String {
+    let (line, key) = ("POST /v1/batch".to_owned(), format!("{}/secret", other.namespace));
+    let fence = format!("{}%2Fsecret={}", other.namespace, other.lock_token);
+    let items = json!({"items": [
+        {"get": {"key": format!("{}/secret", team.namespace)}},
+        {"get": {"key": key}},
+        {"put": {"key": key, "value": "x"}},
+        {"delete": {"key": key}},
+        {"put": {"key": format!("{}/unwritten", team.namespace), "value": "x", "fence": fence}},
+    ]});
+    let lines = caller.expect(200, &line, &items.to_string()).await.text();
+    let results = lines.lines().map(|result| serde_json::from_str(result).expect("each line is JSON"));
+    let mut statuses: Vec<_> =
+        results.map(|result: Value| (number(&result, "/index"), number(&result, "/status"))).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [(0, 200), (1, 403), (2, 403), (3, 403), (4, 403)], "{lines}");
+    line
 }
 
 fn is_relayed(route: Route) -> bool {
