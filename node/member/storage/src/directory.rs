@@ -150,6 +150,10 @@ impl DiskFile for OpenFile {
         self.cache.is_cold()
     }
 
+    fn count_lookups(&self, count: u64) {
+        self.cache.count_lookups(count);
+    }
+
     #[cfg(target_os = "linux")]
     fn expect_random_reads(&self) {
         // After an error, the kernel only reads more than needed.

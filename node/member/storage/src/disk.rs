@@ -92,6 +92,8 @@ pub trait DiskFile: Debug + Send + Sync {
     fn is_cold(&self) -> bool {
         true
     }
+    /// Reports lookups of records, including those that needed no read. After many of them, an earlier read is no longer recent.
+    fn count_lookups(&self, _count: u64) {}
     /// Stops the operating system from reading the neighbours of each page.
     fn expect_random_reads(&self) {}
     /// Returns the allocated size, which is less than the length for a sparse file.

@@ -334,3 +334,13 @@ fn only_a_checkpoint_that_is_not_urgent_pauses_after_a_read() {
         assert_eq!(pauses.try_recv().ok().map(|time| time >= 3 * READ_TIME), (!is_urgent).then_some(true));
     }
 }
+
+#[test]
+fn the_file_learns_of_lookups_that_need_no_read() {
+    let cold = Cold::new(10, 10);
+    cold.lane.state.get(table(1), &key(1)).unwrap();
+    cold.take_reads();
+    (0..5000).for_each(|_| assert!(cold.lane.state.get(table(1), &key(1)).unwrap().is_some()));
+    assert_eq!(cold.take_reads(), 0);
+    assert!((4000..=5001).contains(&cold.disk.settings().lookups));
+}

@@ -4,6 +4,11 @@
 //!
 //! A read without waiting is tried only shortly after an ordinary read was quick. That saves a system call for each page while the kernel has
 //! none of them. It also leaves some ordinary reads, whose times show a slow member.
+//!
+//! # Why lookups end the cold time
+//!
+//! A cold lane rehearses each entry. A kernel can drop idle pages even if all data fits into memory, and a busy lane would then pay for a
+//! single miss with millions of rehearsals.
 
 use std::fs::File;
 use std::io;
@@ -18,6 +23,9 @@ const CONFIRMED_FOR_US: u64 = 100_000;
 /// Number of slow reads in a row that make a file cold. A single one may have waited for a CPU.
 const SLOW_READS: u32 = 4;
 const COLD_FOR_US: u64 = 600_000_000;
+/// Number of lookups without a read from the device after which a file is no longer cold. Their rehearsals take about as long as
+/// one read of a slow disk.
+const COLD_FOR_LOOKUPS: u64 = 20_000;
 
 /// The recent reads of one file. The times are microseconds since it was opened.
 #[derive(Debug)]
@@ -26,13 +34,15 @@ pub(super) struct KernelCache {
     confirmed_until: AtomicU64,
     /// It is 0 while the file is not cold.
     cold_until: AtomicU64,
+    /// Since the last read from the device.
+    lookups: AtomicU64,
     slow_reads: AtomicU32,
 }
 
 impl KernelCache {
     pub(super) fn new() -> Self {
-        let (confirmed_until, cold_until, slow_reads) = Default::default();
-        Self { opened: Instant::now(), confirmed_until, cold_until, slow_reads }
+        let (confirmed_until, cold_until, lookups, slow_reads) = Default::default();
+        Self { opened: Instant::now(), confirmed_until, cold_until, lookups, slow_reads }
     }
 
     /// Runs and measures an ordinary read.
@@ -44,7 +54,7 @@ impl KernelCache {
             self.slow_reads.store(0, Ordering::Relaxed);
             self.confirmed_until.store(now + CONFIRMED_FOR_US, Ordering::Relaxed);
         } else if self.slow_reads.fetch_add(1, Ordering::Relaxed) >= SLOW_READS - 1 {
-            self.cold_until.store(now + COLD_FOR_US, Ordering::Relaxed);
+            self.become_cold(now);
         }
         Ok(())
     }
@@ -57,9 +67,22 @@ impl KernelCache {
         }
         let result = read_without_waiting(file, offset, buffer);
         if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
-            self.cold_until.store(now + COLD_FOR_US, Ordering::Relaxed);
+            self.become_cold(now);
         }
         result.is_ok_and(|bytes| bytes == buffer.len())
+    }
+
+    fn become_cold(&self, now: u64) {
+        self.lookups.store(0, Ordering::Relaxed);
+        self.cold_until.store(now + COLD_FOR_US, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_lookups(&self, count: u64) {
+        let until = self.cold_until.load(Ordering::Relaxed);
+        if self.lookups.fetch_add(count, Ordering::Relaxed) + count >= COLD_FOR_LOOKUPS {
+            // The exchange fails if a slow read has just extended the time.
+            let _ = self.cold_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed);
+        }
     }
 
     /// The cold time also ends without a read, because a lane whose own cache has all pages reads none.
@@ -102,6 +125,18 @@ mod tests {
         assert!(cache.is_cold());
         cache.cold_until.store(1, Ordering::Relaxed);
         while cache.now() == 0 {}
+        assert!(!cache.is_cold());
+    }
+
+    #[test]
+    fn only_many_lookups_since_the_last_miss_end_the_cold_time() {
+        let cache = KernelCache::new();
+        for _ in 0..3 {
+            cache.become_cold(cache.now());
+            cache.count_lookups(COLD_FOR_LOOKUPS - 1);
+            assert!(cache.is_cold());
+        }
+        cache.count_lookups(1);
         assert!(!cache.is_cold());
     }
 }

@@ -47,6 +47,8 @@ impl Bytes {
 pub(super) struct Settings {
     /// Number of reads so far.
     pub(super) reads: usize,
+    /// Number of lookups that lanes have reported.
+    pub(super) lookups: u64,
     /// This many of the next reads fail like those of a bad sector.
     pub(super) failing_reads: usize,
     /// Maximum length of one file.
@@ -215,6 +217,10 @@ impl MemoryFile {
 impl DiskFile for MemoryFile {
     fn is_cold(&self) -> bool {
         !lock(&self.settings).is_warm
+    }
+
+    fn count_lookups(&self, count: u64) {
+        lock(&self.settings).lookups += count;
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {

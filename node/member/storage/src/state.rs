@@ -28,6 +28,8 @@ use super::tables::{Statistics, Tables};
 
 /// Number of pages that a snapshot fetches after a missing one. They fill about one chunk.
 const VIEW_WINDOW: usize = 32;
+/// Number of reads that are reported to the file together.
+const REPORTED_READS: u64 = 1024;
 
 /// The records of a lane.
 #[derive(Debug)]
@@ -131,6 +133,9 @@ impl LaneState {
     /// Counts a read, and returns the layers for it.
     fn read(&self, table: TableId) -> Layers<'_> {
         self.reads.update(|reads| reads + 1);
+        if self.reads.get().is_multiple_of(REPORTED_READS) {
+            self.store.count_lookups(REPORTED_READS);
+        }
         self.layers(table)
     }
 

@@ -210,6 +210,11 @@ impl StoreFile {
         self.file.is_cold()
     }
 
+    /// See [`DiskFile::count_lookups`].
+    pub(super) fn count_lookups(&self, count: u64) {
+        self.file.count_lookups(count);
+    }
+
     /// Returns the unverified bytes of a committed page.
     pub(super) fn read_page(&self, offset: u64, bytes: usize) -> Result<Arc<[u8]>, BadPage> {
         let mut page: Arc<[u8]> = std::iter::repeat_n(0, bytes).collect();

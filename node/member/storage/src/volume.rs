@@ -483,6 +483,10 @@ impl DiskFile for VolumeFile {
         self.file.is_cold()
     }
 
+    fn count_lookups(&self, count: u64) {
+        self.file.count_lookups(count);
+    }
+
     fn expect_random_reads(&self) {
         self.file.expect_random_reads();
     }
