@@ -281,7 +281,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "shellcheck",
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/buckets tests/campaign tests/compatibility/released tests/etcd/cluster tests/etcd/programs tests/etcd/run tests/slow/run",
+        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images charts/train tests/buckets tests/campaign tests/compatibility/released tests/etcd/cluster tests/etcd/programs tests/etcd/run tests/slow/run",
         needs: &[Tool::Shellcheck],
         ..CHECK
     },
