@@ -41,9 +41,9 @@ def slow_reads(member: Member, delay_ms: int) -> AbstractContextManager[None]:
     return delayed_calls(member, "pread64", delay_ms)
 
 
-def limited_reads(member: Member) -> AbstractContextManager[None]:
-    """Like a volume at its limit, lets reads pass in bursts. The kernel's cache has no page, so it can't serve the reads instead."""
-    return changed_calls(member, {"pread64": "delay_enter=60ms:when=1+25", "preadv2": "error=EAGAIN"})
+def uncached_reads(member: Member, delay_us: int) -> AbstractContextManager[None]:
+    """Each read takes this time, because the kernel's cache has no page."""
+    return changed_calls(member, {"pread64": f"delay_enter={delay_us}us", "preadv2": "error=EAGAIN"})
 
 
 def slow_rounds(member: Member) -> AbstractContextManager[None]:

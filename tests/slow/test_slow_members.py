@@ -13,7 +13,7 @@ import tempfile
 import time
 import unittest
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 
 import slow_faults as faults
 from slow_load import Result, after, percentile_s, run_load
@@ -23,8 +23,8 @@ LEASE = {"ID": 7, "TTL": 10}
 # Each fault would delay a third of the requests by more.
 FAST_S = 0.1
 COLD_KEYS = 1500
-# Longer than the detection of a fault.
-BUSY_DISK_S = 10
+# They take longer than the detection of a fault.
+BURSTS = 12
 
 
 def put(member: Member, number: int) -> None:
@@ -278,12 +278,21 @@ class SlowMembers(unittest.TestCase):
 
     def test_no_leader_changes_if_reads_exceed_the_limit_of_a_volume(self) -> None:
         self.start_with_cold_keys()
-        with self.leaders_stay_during(faults.limited_reads):
-            numbers, deadline = itertools.count(), time.monotonic() + 60
-            while metric(self.members, "disk_read_seconds_sum") < BUSY_DISK_S:
-                self.assertLess(time.monotonic(), deadline, "the gets don't wait for the disk")
-                page = [{"request_range": {"key": cold_key(next(numbers) * 7)}} for _ in range(50)]
-                self.third.send("POST /v3/kv/txn", {"success": page}, timeout_s=10)
+        numbers, deadline = itertools.count(), time.monotonic() + 60
+
+        def read(count: int, delay_us: int) -> None:
+            with faults.uncached_reads(self.faulty, delay_us):
+                reads = metric([self.faulty], "disk_read_seconds_count") + count
+                while metric([self.faulty], "disk_read_seconds_count") < reads:
+                    self.assertLess(time.monotonic(), deadline, "the gets don't read from the disk")
+                    page = [{"request_range": {"key": cold_key(next(numbers) * 7)}} for _ in range(count // 10)]
+                    self.third.send("POST /v3/kv/txn", {"success": page}, timeout_s=10)
+
+        # A volume at its limit lets reads pass in bursts. Those of the followers are below the limit.
+        with self.leaders_stay_during(lambda _: nullcontext()):
+            for _ in range(BURSTS):
+                read(300, delay_us=200)
+                read(12, delay_us=60_000)
 
     def test_a_thread_that_a_read_blocks_loses_its_connections_and_the_disk_is_reported(self) -> None:
         # With one core, a member has one I/O thread, which also runs the links.
