@@ -23,7 +23,7 @@ LEASE = {"ID": 7, "TTL": 10}
 # Each fault would delay a third of the requests by more.
 FAST_S = 0.1
 COLD_KEYS = 1500
-# They take longer than the detection of a fault.
+# Together, these bursts of reads last longer than a member needs to detect a fault.
 BURSTS = 12
 
 
@@ -288,7 +288,7 @@ class SlowMembers(unittest.TestCase):
                     page = [{"request_range": {"key": cold_key(next(numbers) * 7)}} for _ in range(count // 10)]
                     self.third.send("POST /v3/kv/txn", {"success": page}, timeout_s=10)
 
-        # A volume at its limit lets reads pass in bursts. Those of the followers are below the limit.
+        # A volume at its limit lets reads pass in bursts. Only the leader reads enough to reach the limit.
         with self.leaders_stay_during(lambda _: nullcontext()):
             for _ in range(BURSTS):
                 read(300, delay_us=200)
