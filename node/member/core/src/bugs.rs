@@ -96,6 +96,8 @@ pub enum Bug {
     TokenCountedAnew,
     /// A partition acknowledges a prepare before its entry is committed.
     PrepareNotDurable,
+    /// A prepare keeps waiting for a key that has passed to an older transaction.
+    PrepareWaitsForOlder,
     /// A transaction is committed when all but one of its partitions have prepared.
     CommittedWithoutAllPrepares,
     /// Recovery aborts an abandoned transaction that is prepared at its anchor, without querying the other partitions.
@@ -195,7 +197,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 73] = [
+pub const ALL: [(&str, Bug); 74] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -221,6 +223,7 @@ pub const ALL: [(&str, Bug); 73] = [
     ("lock-expired-by-local-clock", Bug::LockExpiredByLocalClock),
     ("token-counter-reset", Bug::TokenCountedAnew),
     ("prepare-not-durable", Bug::PrepareNotDurable),
+    ("prepare-waits-for-older", Bug::PrepareWaitsForOlder),
     ("committed-without-all-prepares", Bug::CommittedWithoutAllPrepares),
     ("recovery-aborts-committed", Bug::RecoveryAbortsCommitted),
     ("prevented-forgotten-on-restart", Bug::PreventedForgottenOnRestart),

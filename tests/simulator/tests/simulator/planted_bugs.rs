@@ -247,6 +247,11 @@ fn a_prepare_that_is_acknowledged_too_early_is_caught() {
 }
 
 #[test]
+fn a_prepare_that_waits_for_an_older_transaction_is_caught() {
+    is_caught(Bug::PrepareWaitsForOlder, Profile::Transactions);
+}
+
+#[test]
 fn a_commit_before_all_have_prepared_is_caught() {
     is_caught(Bug::CommittedWithoutAllPrepares, Profile::Transactions);
 }

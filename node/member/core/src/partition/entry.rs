@@ -94,6 +94,11 @@ impl Command {
         if let Self::WithSteps(command, _) = self { command } else { self }
     }
 
+    /// Returns its steps that finish transactions.
+    pub fn steps(&self) -> &[txn::FinishStep] {
+        if let Self::WithSteps(_, steps) | Self::Txn(txn::Command::Finish(steps)) = self { steps } else { &[] }
+    }
+
     /// Returns its puts and deletes of single keys.
     pub fn writes(&self) -> &[Write] {
         match self.without_steps() {

@@ -219,7 +219,7 @@ impl Replica {
     pub(crate) fn check_log(&self) {
         self.node.check();
         assert!(self.outgoing_snapshots.is_empty() || self.leadership.is_active(), "only a leader sends snapshots");
-        self.requests.check();
+        self.requests.check(&self.node, &self.records);
         self.watchers.check(&self.node);
     }
 

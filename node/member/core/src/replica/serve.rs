@@ -12,6 +12,7 @@ use crate::replica::error::Error;
 use crate::replica::records::machine::Machine;
 use crate::replica::requests::admission::{self, Admission};
 use crate::replica::requests::reader::Reader;
+use crate::replica::requests::txns::Progress;
 use crate::replica::requests::txns::finish_queue::may_wait;
 use crate::replica::round::{Context, Earlier, Round};
 use crate::replica::slice::Slice;
@@ -107,7 +108,8 @@ impl Replica {
             Operation::Txn(txn::Command::Prepare(prepare)) if planted(Bug::PrepareNotDurable) => {
                 requests.prepare_too_early(cx, node, records, caller, prepare)?;
             }
-            Operation::Txn(txn::Command::Finish(steps)) if may_wait(&steps) => self.queue_steps(cx, caller, steps)?,
+            Operation::Txn(txn::Command::Prepare(prepare)) => requests.prepare(cx, node, records, caller, prepare),
+            Operation::Txn(txn::Command::Finish(steps)) => self.finish(cx, caller, steps)?,
             Operation::Txn(command) => propose(Command::Txn(command)),
             Operation::Lock(command) => propose(Command::Lock(command)),
             Operation::Restore(command) => propose(Command::Restore(command)),
@@ -123,13 +125,18 @@ impl Replica {
         Ok(())
     }
 
-    /// Collects steps that finish transactions. If these block a request, the steps are proposed without delay. The request
-    /// gets its reply at once if the decisions make its conditions certain to fail.
-    fn queue_steps(&mut self, cx: &mut Context, caller: Caller, steps: Vec<txn::FinishStep>) -> Result<(), Error> {
-        let blocked = self.requests.txns_mut().queue_steps(&self.records, caller, steps);
+    /// Collects or proposes steps that finish transactions. If these block a request, the steps are proposed without delay.
+    /// A blocked prepare can follow them, or gets its reply at once if the decisions make its conditions certain to fail.
+    fn finish(&mut self, cx: &mut Context, caller: Caller, steps: Vec<txn::FinishStep>) -> Result<(), Error> {
+        let blocked = self.requests.txns().waiting_for_steps(&self.records, &steps);
+        if may_wait(&steps) {
+            self.requests.txns_mut().queue_steps(caller, steps);
+        } else {
+            self.requests.propose(cx, &mut self.node, &self.records, caller, Command::Txn(txn::Command::Finish(steps)));
+        }
         let replied = blocked.into_iter().try_for_each(|number| {
             self.requests.txns_mut().mark_steps_due();
-            self.retry_blocked(cx, number, None)
+            self.retry_blocked(cx, number, Progress::Decided)
         });
         self.records.unless_damaged(replied, cx.state)?;
         if self.watchers.is_group_watched(&self.node, cx.now) {
@@ -205,8 +212,8 @@ impl Replica {
                 self.request(cx, caller, operation, &Earlier::default())?;
             }
         }
-        while let Some((resource, numbers)) = self.requests.txns_mut().next_released() {
-            numbers.into_iter().try_for_each(|number| self.retry_blocked(cx, number, Some(&resource)))?;
+        while let Some(numbers) = self.requests.txns_mut().next_released() {
+            numbers.into_iter().try_for_each(|number| self.retry_blocked(cx, number, Progress::Released))?;
         }
         Ok(())
     }
@@ -233,10 +240,10 @@ impl Replica {
     }
 
     /// Handles a blocked request like a new one, if it can continue.
-    fn retry_blocked(&mut self, cx: &mut Context, number: u64, released: Option<&txn::Resource>) -> Result<(), Error> {
+    fn retry_blocked(&mut self, cx: &mut Context, number: u64, progress: Progress) -> Result<(), Error> {
         let now = cx.now;
         let may_read = || self.leadership.may_read(&self.node, now);
-        match self.requests.txns_mut().unblock(cx, &self.records, number, released, may_read) {
+        match self.requests.txns_mut().unblock(cx, &self.records, number, progress, may_read) {
             Some(Waiting { caller, content: operation }) => self.request(cx, caller, operation, &Earlier::default()),
             None => Ok(()),
         }

@@ -144,6 +144,11 @@ impl Partition {
         self.txns.holds().holds_key(key)
     }
 
+    /// Returns whether a transaction that is younger than `priority` holds `resource`.
+    pub fn has_younger_holder(&self, resource: &Resource, priority: u64) -> bool {
+        self.txns.holds().has_younger_holder(resource, priority)
+    }
+
     /// Returns whether a transaction holds `resource` exclusively.
     pub fn holds_exclusively(&self, resource: &Resource) -> bool {
         self.txns.holds().holds_exclusively(resource)
@@ -157,6 +162,16 @@ impl Partition {
     /// Returns the transaction that blocks a part with this priority.
     pub fn blocks_part(&self, part: &Part, priority: u64) -> Option<Blocker> {
         self.txns.holds().blocks_part(part, priority)
+    }
+
+    /// Like [`Self::blocks_part`], without the holds that `ignores` selects.
+    pub fn blocks_part_except(
+        &self,
+        part: &Part,
+        priority: u64,
+        ignores: impl Fn(&txn::Id, &Resource) -> bool,
+    ) -> Option<Blocker> {
+        self.txns.holds().blocks_part_except(part, priority, ignores)
     }
 
     /// Returns the holds of an open attempt.

@@ -75,7 +75,7 @@ impl Partition {
             Command::Expire => self.read_expired_ahead(table, entry.clock_ms),
             _ => {}
         }
-        for written in steps_of(&entry.command).iter().flat_map(|step| self.txns.holds().written_by(step.id())) {
+        for written in entry.command.steps().iter().flat_map(|step| self.txns.holds().written_by(step.id())) {
             self.read_key_ahead(table, &written.key);
         }
     }
@@ -98,10 +98,6 @@ impl Partition {
     }
 }
 
-fn steps_of(command: &Command) -> &[txn::FinishStep] {
-    if let Command::WithSteps(_, steps) | Command::Txn(txn::Command::Finish(steps)) = command { steps } else { &[] }
-}
-
 /// Returns the transactions that a command names.
 fn names_of(command: &Command) -> Vec<&Name> {
     use txn::Command::{Alone, Prepare, Probe};
@@ -109,5 +105,5 @@ fn names_of(command: &Command) -> Vec<&Name> {
         Command::Txn(Alone(txn::Alone { id, .. }) | Prepare(txn::Prepare { id, .. }) | Probe(id)) => Some(id),
         _ => None,
     };
-    own.into_iter().chain(steps_of(command).iter().map(txn::FinishStep::id)).map(|id| &id.name).collect()
+    own.into_iter().chain(command.steps().iter().map(txn::FinishStep::id)).map(|id| &id.name).collect()
 }

@@ -288,6 +288,14 @@ impl FinishStep {
             Self::Decide { id, .. } | Self::Resolve { id, .. } | Self::Close { id } => id,
         }
     }
+
+    /// Returns the decision that the step reports. After such a step, the attempt holds nothing.
+    pub fn decision(&self) -> Option<Decision> {
+        match self {
+            Self::Decide { decision, .. } | Self::Resolve { decision, .. } => Some(*decision),
+            Self::Close { .. } => None,
+        }
+    }
 }
 
 /// The result of one operation.

@@ -206,6 +206,11 @@ impl Holds {
         self.blocker(resource, false).is_some()
     }
 
+    /// Returns whether a transaction that is younger than `priority` holds `resource`.
+    pub(crate) fn has_younger_holder(&self, resource: &Resource, priority: u64) -> bool {
+        self.held.get(resource).into_iter().flatten().any(|(id, _)| priority < self.open[id].priority)
+    }
+
     /// Returns the transaction that keeps this lock from being released.
     pub(crate) fn pins_lock(&self, name: &[u8]) -> Option<Pointer> {
         if self.is_empty() {
@@ -233,6 +238,16 @@ impl Holds {
 
     /// Returns the oldest transaction that conflicts with the holds or the fence of a part.
     pub fn blocks_part(&self, part: &Part, priority: u64) -> Option<Blocker> {
+        self.blocks_part_except(part, priority, |_, _| false)
+    }
+
+    /// Like [`Self::blocks_part`], without the holds that `ignores` selects.
+    pub fn blocks_part_except(
+        &self,
+        part: &Part,
+        priority: u64,
+        ignores: impl Fn(&Id, &Resource) -> bool,
+    ) -> Option<Blocker> {
         if self.is_empty() || !uses_any(part, |resource| self.held.contains_key(resource)) {
             return None;
         }
@@ -243,7 +258,8 @@ impl Holds {
             conflicting.map(move |(id, _)| (id, resource.clone()))
         });
         let older = part.fence.iter().flat_map(|fence| self.older_writers(fence));
-        let (oldest, resource) = holders.chain(older).min_by_key(|(id, _)| self.open[*id].priority)?;
+        let blockers = holders.chain(older).filter(|(id, resource)| !ignores(id, resource));
+        let (oldest, resource) = blockers.min_by_key(|(id, _)| self.open[*id].priority)?;
         Some(Blocker { by: self.pointer(oldest), resource, waits: priority < self.open[oldest].priority })
     }
 

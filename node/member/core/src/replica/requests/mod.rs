@@ -200,8 +200,9 @@ impl Requests {
     }
 
     /// Panics if the waiting requests are inconsistent.
-    pub fn check(&self) {
+    pub fn check(&self, node: &Node, records: &Records) {
         self.lock_waits.check();
+        self.txns.check(node, records);
     }
 }
 
@@ -260,11 +261,7 @@ impl Requests {
             cx.round.pace.record_write();
         }
         let (command, shares) = self.add_finish_steps(node, cx.now, command);
-        let entry = records.entry(node, cx.now, command);
-        let proposed = node.propose(entry.encode());
-        if let Some(position) = proposed {
-            self.txns.proposed(position.index, &entry.command);
-        }
+        let proposed = self.propose_entry(cx.now, node, records, command);
         for (place, &caller) in callers.iter().enumerate() {
             match proposed {
                 None => cx.round.reply(caller.request, replies::not_proposed(node)),
@@ -287,6 +284,33 @@ impl Requests {
         self.await_finish_steps(cx, node, proposed, shares);
     }
 
+    fn propose_entry(
+        &mut self,
+        now: Instant,
+        node: &mut Node,
+        records: &Records,
+        command: Command,
+    ) -> Option<LogPosition> {
+        let entry = records.entry(node, now, command);
+        node.propose(entry.encode()).inspect(|position| self.txns.proposed(position.index, &entry.command))
+    }
+
+    /// Proposes a prepare after the decisions that release its keys.
+    pub fn prepare(
+        &mut self,
+        cx: &mut Context,
+        node: &mut Node,
+        records: &Records,
+        caller: Caller,
+        prepare: txn::Prepare,
+    ) {
+        if self.txns.needs_steps_first(records, &prepare) {
+            self.txns.mark_steps_due();
+            self.propose_finish_steps(cx, node, records);
+        }
+        self.propose(cx, node, records, caller, Command::Txn(txn::Command::Prepare(prepare)));
+    }
+
     /// Adds the waiting steps to a command that will be proposed now. If it can't take them, they follow it in this round.
     fn add_finish_steps(&mut self, node: &Node, now: Instant, command: Command) -> (Command, Vec<Waiting<Share>>) {
         self.txns.mark_steps_due();
@@ -301,7 +325,7 @@ impl Requests {
     pub fn propose_finish_steps(&mut self, cx: &mut Context, node: &mut Node, records: &Records) {
         while node.leads() && self.txns.has_steps_due() && !self.is_paused(cx.now) {
             let (steps, shares) = self.txns.take_steps();
-            let proposed = records.propose(node, cx.now, Command::Txn(txn::Command::Finish(steps)));
+            let proposed = self.propose_entry(cx.now, node, records, Command::Txn(txn::Command::Finish(steps)));
             self.await_finish_steps(cx, node, proposed, shares);
         }
     }

@@ -4,6 +4,7 @@
 //! other partitions (the oldest transaction first), then all others in their order of arrival. This stops when one of them holds the key.
 //!
 //! There are no deadlocks: a prepare that holds keys elsewhere waits only for younger transactions, and a patient prepare holds nothing.
+//! So when a key passes to another transaction, the leader compares the ages again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use annulus_types::id::RequestId;
 use annulus_types::key::Key;
 
 use crate::partition::Partition;
-use crate::partition::txn::{Blocker, Command, Outcome, Prepare, Resource};
+use crate::partition::txn::{Blocker, Command, Id, Outcome, Prepare, Resource};
 use crate::replica::requests::txns::proposed_holds::ProposedHolds;
 use crate::replica::waiting::{Caller, Waiting};
 use crate::request::Operation;
@@ -38,8 +39,13 @@ impl Conflict {
     }
 }
 
-/// Whether an open or proposed transaction blocks this operation.
-pub fn conflict_of(partition: &Partition, proposed: &ProposedHolds, operation: &Operation) -> Conflict {
+/// Whether an open or proposed transaction blocks this operation. A prepare ignores the holds that `may_follow` selects.
+pub fn conflict_of(
+    partition: &Partition,
+    proposed: &ProposedHolds,
+    operation: &Operation,
+    may_follow: impl Fn(&Id, &Resource) -> bool,
+) -> Conflict {
     match operation {
         Operation::Write(write) if proposed.has(&write.key) => {
             Conflict::Blocked(Resource::Key(write.key.bytes().clone()))
@@ -64,7 +70,7 @@ pub fn conflict_of(partition: &Partition, proposed: &ProposedHolds, operation: &
             Conflict::until_free(held.map(|blocker| blocker.resource))
         }
         Operation::Txn(Command::Prepare(prepare)) => {
-            let held = partition.blocks_part(&prepare.part, prepare.priority);
+            let held = partition.blocks_part_except(&prepare.part, prepare.priority, may_follow);
             conflict_of_prepare(prepare, held.or_else(|| proposed.blocker_of(&prepare.part, prepare.priority)))
         }
         _ => Conflict::Free,
@@ -85,13 +91,21 @@ fn conflict_of_prepare(prepare: &Prepare, blocker: Option<Blocker>) -> Conflict 
 /// Order of the requests that wait for the same key or lock; the lowest is first.
 type Rank = (u8, u64, u64);
 
+/// The requests that wait for one key or lock.
+#[derive(Debug, Default)]
+struct Waiters {
+    ranks: BTreeSet<Rank>,
+    /// How many of them are prepares.
+    prepares: usize,
+}
+
 /// Blocked requests of a group.
 #[derive(Debug, Default)]
 pub struct BlockedRequests {
     /// By order of arrival.
     requests: BTreeMap<u64, (Waiting<Operation>, Resource, Rank)>,
     /// Requests by the key or lock that they wait for.
-    waiting: BTreeMap<Resource, BTreeSet<Rank>>,
+    waiting: BTreeMap<Resource, Waiters>,
     /// Released keys and locks that requests wait for.
     due: BTreeSet<Resource>,
     arrived: u64,
@@ -104,6 +118,10 @@ fn rank_of(operation: &Operation, number: u64) -> Rank {
         Operation::Write(_) | Operation::Txn(_) | Operation::GetMany { .. } => (2, number, number),
         _ => (0, number, number),
     }
+}
+
+fn is_prepare(operation: &Operation) -> bool {
+    matches!(operation, Operation::Txn(Command::Prepare(_)))
 }
 
 impl BlockedRequests {
@@ -121,7 +139,9 @@ impl BlockedRequests {
     pub fn push(&mut self, caller: Caller, operation: Operation, resource: Resource) {
         self.arrived += 1;
         let rank = rank_of(&operation, self.arrived);
-        self.waiting.entry(resource.clone()).or_default().insert(rank);
+        let waiters = self.waiting.entry(resource.clone()).or_default();
+        waiters.ranks.insert(rank);
+        waiters.prepares += usize::from(is_prepare(&operation));
         self.requests.insert(self.arrived, (Waiting { caller, content: operation }, resource, rank));
     }
 
@@ -132,39 +152,40 @@ impl BlockedRequests {
         }
     }
 
-    /// The next released key or lock, and the numbers of the requests that wait for it, in their order. The requests stay until
+    /// Numbers of the requests that wait for the next released key or lock, in their order. The requests stay until
     /// [`BlockedRequests::take`].
-    pub fn next_due(&mut self) -> Option<(Resource, Vec<u64>)> {
+    pub fn next_due(&mut self) -> Option<Vec<u64>> {
         let resource = self.due.pop_first()?;
-        let turns =
-            self.waiting.get(&resource).map_or_else(Vec::new, |ranks| ranks.iter().map(|rank| rank.2).collect());
-        Some((resource, turns))
+        Some(self.waiting_for(&[resource]))
     }
 
     /// Numbers of the requests that wait for one of these.
     pub fn waiting_for(&self, resources: &[Resource]) -> Vec<u64> {
-        resources.iter().filter_map(|resource| self.waiting.get(resource)).flatten().map(|rank| rank.2).collect()
+        let waiters = resources.iter().filter_map(|resource| self.waiting.get(resource));
+        waiters.flat_map(|waiters| &waiters.ranks).map(|rank| rank.2).collect()
     }
 
-    /// The operation of a request.
-    pub fn operation(&self, number: u64) -> Option<&Operation> {
-        self.requests.get(&number).map(|(request, ..)| &request.content)
+    /// Whether no request other than a prepare waits for this key or lock.
+    pub fn only_prepares_wait_for(&self, resource: &Resource) -> bool {
+        self.waiting.get(resource).is_none_or(|waiters| waiters.prepares == waiters.ranks.len())
+    }
+
+    /// The operation of a request, and the key or lock that it waits for.
+    pub fn get(&self, number: u64) -> Option<(&Operation, &Resource)> {
+        self.requests.get(&number).map(|(request, resource, _)| (&request.content, resource))
     }
 
     /// Removes a request, if it still waits.
     pub fn take(&mut self, number: u64) -> Option<Waiting<Operation>> {
         let (request, resource, rank) = self.requests.remove(&number)?;
-        self.leave(&resource, rank);
-        Some(request)
-    }
-
-    fn leave(&mut self, resource: &Resource, rank: Rank) {
-        if let Some(ranks) = self.waiting.get_mut(resource) {
-            ranks.remove(&rank);
-            if ranks.is_empty() {
-                self.waiting.remove(resource);
+        if let Some(waiters) = self.waiting.get_mut(&resource) {
+            waiters.ranks.remove(&rank);
+            waiters.prepares -= usize::from(is_prepare(&request.content));
+            if waiters.ranks.is_empty() {
+                self.waiting.remove(&resource);
             }
         }
+        Some(request)
     }
 
     /// Removes all requests.
@@ -177,6 +198,16 @@ impl BlockedRequests {
     /// Whether [`Self::drain`] would change nothing.
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.waiting.is_empty() && self.due.is_empty()
+    }
+
+    /// Panics if a prepare that may hold keys elsewhere waits for no younger transaction. That could be a deadlock.
+    pub fn check(&self, partition: &Partition, proposed: &ProposedHolds) {
+        for (request, resource, _) in self.requests.values().filter(|(_, resource, _)| !self.due.contains(resource)) {
+            let Operation::Txn(Command::Prepare(prepare)) = &request.content else { continue };
+            let waits_for_younger = partition.has_younger_holder(resource, prepare.priority)
+                || proposed.has_younger_holder(resource, prepare.priority);
+            assert!(prepare.is_patient || waits_for_younger, "{:?} waits for an older transaction", prepare.id);
+        }
     }
 
     /// Removes requests whose deadline has passed.

@@ -53,16 +53,9 @@ impl FinishQueue {
         self.queue.push(caller, steps);
     }
 
-    /// Whether one of the steps reports that this attempt is committed with all conditions met. That is certain, unless a recovery
-    /// has sent it to the anchor.
-    pub fn commits(&self, id: &Id) -> bool {
-        let commits = |step: &FinishStep| match step {
-            FinishStep::Decide { id: decided, decision, .. } | FinishStep::Resolve { id: decided, decision } => {
-                decided == id && *decision == Decision::Then
-            }
-            FinishStep::Close { .. } => false,
-        };
-        self.queue.contents().flatten().any(commits)
+    /// Returns the decisions that the steps report for this attempt.
+    pub fn decisions_of(&self, id: &Id) -> impl Iterator<Item = Decision> {
+        self.queue.contents().flatten().filter(move |step| step.id() == id).filter_map(FinishStep::decision)
     }
 
     /// Proposes the steps with the next entry.

@@ -11,6 +11,7 @@ mod scan_pauses;
 
 use annulus_types::id::RequestId;
 
+use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::fetch::from_memory;
 use crate::partition::{Command, Partition, Rules, Scan, TxnReport, txn};
@@ -37,6 +38,15 @@ const MAX_COMMAND_BYTES: usize = 64 * 1024;
 const MAX_SHARED_STEPS: usize = 64;
 /// Maximum number of abandoned transactions reported per tick.
 const MAX_ABANDONED: usize = 64;
+
+/// The progress of the transaction that has blocked a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// Its decision has arrived, and is not applied yet.
+    Decided,
+    /// Its hold has ended.
+    Released,
+}
 
 /// Queues of a partition's transactions.
 #[derive(Debug, Default)]
@@ -92,8 +102,22 @@ impl Transactions {
             Operation::Watch(changes::Request::Current(query)) => {
                 Conflict::until_free(self.reset_waits.blocker_of(node, partition, caller, query))
             }
-            _ => conflict_of(partition, &self.proposed_holds, operation),
+            _ => self.conflict_with_holds(partition, operation),
         }
+    }
+
+    /// A prepare can follow a decision in the log, and need not wait until that is applied. It may not while requests of
+    /// another kind wait for the key, because a series of transactions would starve them.
+    fn conflict_with_holds(&self, partition: &Partition, operation: &Operation) -> Conflict {
+        conflict_of(partition, &self.proposed_holds, operation, |id, resource| {
+            self.blocked.only_prepares_wait_for(resource) && self.decisions_of(id).next().is_some()
+        })
+    }
+
+    /// Returns the decisions of this attempt that have arrived, and are not applied yet. A commit is certain, unless a
+    /// recovery has sent it to the anchor.
+    fn decisions_of(&self, id: &txn::Id) -> impl Iterator<Item = txn::Decision> {
+        self.proposed_holds.decisions_of(id).chain(self.finish_queue.decisions_of(id))
     }
 
     /// Returns the outcome if the leader can report a failed condition without a log entry. This requires a lease, and a new
@@ -116,7 +140,8 @@ impl Transactions {
         if part.fence.is_some() || !may_read() {
             return None;
         }
-        let failed = partition.certain_failures(cx.state, part, |id| self.finish_queue.commits(id)).ok()?;
+        let commits = |id: &txn::Id| self.decisions_of(id).any(|decision| decision == txn::Decision::Then);
+        let failed = partition.certain_failures(cx.state, part, commits).ok()?;
         if failed.is_empty() || partition.knows_attempt(cx.state, id).ok()? {
             return None;
         }
@@ -173,27 +198,48 @@ impl Transactions {
         self.blocked.push(caller, operation, resource);
     }
 
-    /// Returns the next released key or lock, and the numbers of the requests that wait for it, in their order.
-    pub fn next_released(&mut self) -> Option<(txn::Resource, Vec<u64>)> {
+    /// Returns the numbers of the requests that wait for the next released key or lock, in their order.
+    pub fn next_released(&mut self) -> Option<Vec<u64>> {
         self.blocked.next_due()
     }
 
-    /// Removes a blocked request if it can continue. `released` is the hold that it waits for, if that has ended. Once a new
-    /// prepare has claimed the hold, the request keeps waiting, unless its conditions are certain to fail.
+    /// Removes a blocked request if it can continue, or if its conditions are certain to fail.
     pub fn unblock(
         &mut self,
         cx: &mut Context,
         records: &Records,
         number: u64,
-        released: Option<&txn::Resource>,
+        progress: Progress,
         may_read: impl Fn() -> bool,
     ) -> Option<Waiting<Operation>> {
-        let (partition, operation) = records.partition().zip(self.blocked.operation(number))?;
-        let is_free = released.is_some_and(|resource| !self.proposed_holds.takes(resource));
-        if !is_free && from_memory(cx.state, || self.immediate_failure(cx, partition, operation, may_read)).is_none() {
+        let (partition, (operation, resource)) = records.partition().zip(self.blocked.get(number))?;
+        if self.must_keep_waiting(partition, operation, resource, progress)
+            && from_memory(cx.state, || self.immediate_failure(cx, partition, operation, may_read)).is_none()
+        {
             return None;
         }
         self.blocked.take(number).inspect(|request| cx.round.holds.push((request.caller.request, Hold::Ended)))
+    }
+
+    /// Whether a request keeps its place among those that wait for this key or lock.
+    fn must_keep_waiting(
+        &self,
+        partition: &Partition,
+        operation: &Operation,
+        resource: &txn::Resource,
+        progress: Progress,
+    ) -> bool {
+        let is_released = progress == Progress::Released;
+        let is_taken = self.proposed_holds.takes(resource) || (is_released && partition.holds_exclusively(resource));
+        match operation {
+            _ if is_released && !is_taken => false,
+            _ if is_taken && planted(Bug::PrepareWaitsForOlder) => true,
+            // A prepare that holds keys elsewhere must not wait for a new holder that is older.
+            Operation::Txn(txn::Command::Prepare(prepare)) if !(is_taken && prepare.is_patient) => {
+                matches!(self.conflict_with_holds(partition, operation), Conflict::Blocked(by) if by == *resource)
+            }
+            _ => true,
+        }
     }
 
     /// Number of blocked requests.
@@ -206,6 +252,13 @@ impl Transactions {
         self.blocked.waiting_for(resources).len()
     }
 
+    /// Panics if the blocked requests could be part of a deadlock.
+    pub fn check(&self, node: &Node, records: &Records) {
+        if let Some(partition) = records.partition().filter(|_| node.leads() && !records.must_stop()) {
+            self.blocked.check(partition, &self.proposed_holds);
+        }
+    }
+
     /// Removes the blocked requests whose deadline has passed.
     pub fn expired_blocked(&mut self, now: Instant) -> Vec<RequestId> {
         self.reset_waits.expire(now);
@@ -215,14 +268,23 @@ impl Transactions {
 
 /// Steps that finish transactions.
 impl Transactions {
-    /// Collects the steps of a request. Returns the numbers of the requests that their transactions block.
-    pub fn queue_steps(&mut self, records: &Records, caller: Caller, steps: Vec<txn::FinishStep>) -> Vec<u64> {
-        let mut resources = Vec::new();
-        if let Some(partition) = records.partition().filter(|_| !self.blocked.is_empty()) {
-            resources.extend(steps.iter().flat_map(|step| partition.resources_of(step.id())).cloned());
-        }
+    /// Returns the numbers of the requests that the transactions of these steps block.
+    pub fn waiting_for_steps(&self, records: &Records, steps: &[txn::FinishStep]) -> Vec<u64> {
+        let Some(partition) = records.partition().filter(|_| !self.blocked.is_empty()) else { return Vec::new() };
+        let resources = steps.iter().flat_map(|step| partition.resources_of(step.id()));
+        self.blocked.waiting_for(&Vec::from_iter(resources.cloned()))
+    }
+
+    /// Collects the steps of a request.
+    pub fn queue_steps(&mut self, caller: Caller, steps: Vec<txn::FinishStep>) {
         self.finish_queue.push(caller, steps);
-        self.blocked.waiting_for(&resources)
+    }
+
+    /// Whether the collected steps must precede this admitted prepare. In a shared entry, they would follow it.
+    pub fn needs_steps_first(&self, records: &Records, prepare: &txn::Prepare) -> bool {
+        let has_no_step = |id: &txn::Id, _: &txn::Resource| self.finish_queue.decisions_of(id).next().is_none();
+        let is_blocked = |partition: &Partition| partition.blocks_part_except(&prepare.part, 0, has_no_step).is_some();
+        self.finish_queue.steps() > 0 && records.partition().is_some_and(is_blocked)
     }
 
     /// Ends the delay of the collected steps.
@@ -266,8 +328,9 @@ impl Transactions {
         self.recent.begin_leading(now, node.applied().index);
     }
 
-    /// Records the holds of a command that was proposed at `index`.
+    /// Records the holds that a command takes or releases. It was proposed at `index`.
     pub fn proposed(&mut self, index: u64, command: &Command) {
+        self.proposed_holds.add_decisions(index, command.steps());
         if let Command::Txn(txn::Command::Prepare(prepare)) = command.without_steps() {
             self.proposed_holds.add(index, prepare);
         }
@@ -277,10 +340,13 @@ impl Transactions {
     pub fn entry_applied(&mut self, node: &Node, records: &Records, now: Instant, entry: &AppliedEntry) {
         let index = entry.position.index;
         let claimed = self.proposed_holds.applied(index);
-        if let Some(partition) = records.partition() {
-            self.blocked.released(claimed.iter().filter(|resource| !partition.holds_exclusively(resource)));
-        }
         let of_command = if let Applied::Txn(applied) = &entry.result { Some(applied) } else { None };
+        if let Some(partition) = records.partition() {
+            // After a failed prepare, another transaction can have the key. Waiting prepares must compare their age with it.
+            let is_prepared = of_command.is_some_and(|applied| matches!(applied.outcome, txn::Outcome::Prepared(_)));
+            let is_held = |resource| is_prepared && partition.holds_exclusively(resource);
+            self.blocked.released(claimed.iter().filter(|resource| !is_held(resource)));
+        }
         for txn::Applied { released, written, .. } in of_command.into_iter().chain(&entry.steps) {
             self.blocked.released(released);
             if node.leads() {

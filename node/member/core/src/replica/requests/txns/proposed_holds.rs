@@ -1,5 +1,5 @@
 //! Holds of prepares that are proposed but not applied. Without them, a conflicting prepare would learn of the conflict only after a round
-//! of consensus.
+//! of consensus. Proposed decisions are listed too, because a prepare can follow them.
 //!
 //! They decide nothing: only applied entries hold keys and locks. If an entry is never committed, its holds are removed when this replica
 //! stops leading.
@@ -10,7 +10,7 @@ use annulus_types::key::Key;
 use annulus_types::txn::Name;
 use bytes::Bytes;
 
-use crate::partition::txn::{Blocker, Part, Pointer, Prepare, Resource, resources, uses_any};
+use crate::partition::txn::{Blocker, Decision, FinishStep, Id, Part, Pointer, Prepare, Resource, resources, uses_any};
 
 /// Proposed holds of a group, known to its leader.
 #[derive(Debug, Default)]
@@ -19,6 +19,8 @@ pub struct ProposedHolds {
     by_resource: BTreeMap<Resource, Vec<(u64, bool)>>,
     /// By rising index.
     entries: VecDeque<ProposedPrepare>,
+    /// By rising index.
+    decisions: VecDeque<(u64, Id, Decision)>,
 }
 
 #[derive(Debug)]
@@ -40,6 +42,18 @@ impl ProposedHolds {
         self.entries.push_back(ProposedPrepare { index, by, priority: prepare.priority, resources });
     }
 
+    /// Adds the decisions of the steps that were proposed at `index`.
+    pub fn add_decisions(&mut self, index: u64, steps: &[FinishStep]) {
+        for step in steps {
+            self.decisions.extend(step.decision().map(|decision| (index, step.id().clone(), decision)));
+        }
+    }
+
+    /// Returns the proposed decisions of this attempt.
+    pub fn decisions_of(&self, id: &Id) -> impl Iterator<Item = Decision> {
+        self.decisions.iter().filter(move |(_, decided, _)| decided == id).map(|(.., decision)| *decision)
+    }
+
     /// A key with this prefix that a proposed transaction writes.
     pub fn writes_under(&self, prefix: &Bytes) -> Option<Resource> {
         let from = Resource::Key(prefix.clone());
@@ -56,8 +70,9 @@ impl ProposedHolds {
         self.entries.iter().any(|prepare| prepare.by.id.name == *name)
     }
 
-    /// Removes the holds of entries up to this index, because they are applied. Returns their keys and locks.
+    /// Removes the holds and decisions of entries up to this index, because they are applied. Returns their keys and locks.
     pub fn applied(&mut self, index: u64) -> Vec<Resource> {
+        while self.decisions.pop_front_if(|(at, ..)| *at <= index).is_some() {}
         let mut freed = Vec::new();
         while let Some(ProposedPrepare { index, resources, .. }) =
             self.entries.pop_front_if(|prepare| prepare.index <= index)
@@ -98,6 +113,12 @@ impl ProposedHolds {
         self.by_resource.get(resource).is_some_and(|holds| holds.iter().any(|(_, exclusive)| *exclusive))
     }
 
+    /// Whether a transaction that is younger than `priority` has a hold on this key or lock.
+    pub fn has_younger_holder(&self, resource: &Resource, priority: u64) -> bool {
+        let mut younger = self.entries.iter().filter(|prepare| priority < prepare.priority);
+        younger.any(|prepare| prepare.resources.iter().any(|(held, _)| held == resource))
+    }
+
     /// Whether there is a hold on this key.
     pub fn has(&self, key: &Key) -> bool {
         !self.entries.is_empty() && self.by_resource.contains_key(&Resource::Key(key.bytes().clone()))
@@ -113,7 +134,7 @@ impl ProposedHolds {
 
     /// Removes everything, because the replica no longer leads.
     pub fn clear(&mut self) {
-        if !(self.by_resource.is_empty() && self.entries.is_empty()) {
+        if !(self.by_resource.is_empty() && self.entries.is_empty() && self.decisions.is_empty()) {
             *self = Self::default();
         }
     }
