@@ -164,7 +164,7 @@ impl Partition {
         self.txns.holds().blocks_part(part, priority)
     }
 
-    /// Like [`Self::blocks_part`], without the holds that `ignores` selects.
+    /// Like [`Self::blocks_part`], without the exclusive holds that `ignores` selects.
     pub fn blocks_part_except(
         &self,
         part: &Part,

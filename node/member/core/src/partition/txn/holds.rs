@@ -241,7 +241,7 @@ impl Holds {
         self.blocks_part_except(part, priority, |_, _| false)
     }
 
-    /// Like [`Self::blocks_part`], without the holds that `ignores` selects.
+    /// Like [`Self::blocks_part`], without the exclusive holds that `ignores` selects.
     pub fn blocks_part_except(
         &self,
         part: &Part,
@@ -254,12 +254,12 @@ impl Holds {
         let resources = resources(part);
         let holders = resources.iter().flat_map(|(resource, exclusively)| {
             let holders = self.held.get(resource).map_or(&[][..], Vec::as_slice);
-            let conflicting = holders.iter().filter(|(_, exclusive)| *exclusively || *exclusive);
+            let conflicting =
+                holders.iter().filter(|(id, exclusive)| if *exclusive { !ignores(id, resource) } else { *exclusively });
             conflicting.map(move |(id, _)| (id, resource.clone()))
         });
         let older = part.fence.iter().flat_map(|fence| self.older_writers(fence));
-        let blockers = holders.chain(older).filter(|(id, resource)| !ignores(id, resource));
-        let (oldest, resource) = blockers.min_by_key(|(id, _)| self.open[*id].priority)?;
+        let (oldest, resource) = holders.chain(older).min_by_key(|(id, _)| self.open[*id].priority)?;
         Some(Blocker { by: self.pointer(oldest), resource, waits: priority < self.open[oldest].priority })
     }
 

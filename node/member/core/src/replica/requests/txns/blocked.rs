@@ -3,8 +3,8 @@
 //! Each request waits for one key or lock. When it is released, reads of one key and scans come first, then prepares that hold keys in
 //! other partitions (the oldest transaction first), then all others in their order of arrival. This stops when one of them holds the key.
 //!
-//! There are no deadlocks: a prepare that holds keys elsewhere waits only for younger transactions, and a patient prepare holds nothing.
-//! So when a key passes to another transaction, the leader compares the ages again.
+//! There are no deadlocks. A patient prepare holds nothing. Any other prepare waits only while a younger transaction holds the key, and
+//! the leader compares the ages again when that hold ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ impl Conflict {
     }
 }
 
-/// Whether an open or proposed transaction blocks this operation. A prepare ignores the holds that `may_follow` selects.
+/// Whether an open or proposed transaction blocks this operation. A prepare ignores the exclusive holds that `may_follow` selects.
 pub fn conflict_of(
     partition: &Partition,
     proposed: &ProposedHolds,
@@ -108,6 +108,8 @@ pub struct BlockedRequests {
     waiting: BTreeMap<Resource, Waiters>,
     /// Released keys and locks that requests wait for.
     due: BTreeSet<Resource>,
+    /// How many of the requests are scans.
+    scans: usize,
     arrived: u64,
 }
 
@@ -142,6 +144,7 @@ impl BlockedRequests {
         let waiters = self.waiting.entry(resource.clone()).or_default();
         waiters.ranks.insert(rank);
         waiters.prepares += usize::from(is_prepare(&operation));
+        self.scans += usize::from(matches!(operation, Operation::Scan { .. }));
         self.requests.insert(self.arrived, (Waiting { caller, content: operation }, resource, rank));
     }
 
@@ -165,9 +168,9 @@ impl BlockedRequests {
         waiters.flat_map(|waiters| &waiters.ranks).map(|rank| rank.2).collect()
     }
 
-    /// Whether no request other than a prepare waits for this key or lock.
+    /// Whether only prepares wait for this key or lock. A scan needs all its keys at once, so it counts for every key.
     pub fn only_prepares_wait_for(&self, resource: &Resource) -> bool {
-        self.waiting.get(resource).is_none_or(|waiters| waiters.prepares == waiters.ranks.len())
+        self.scans == 0 && self.waiting.get(resource).is_none_or(|waiters| waiters.prepares == waiters.ranks.len())
     }
 
     /// The operation of a request, and the key or lock that it waits for.
@@ -178,6 +181,7 @@ impl BlockedRequests {
     /// Removes a request, if it still waits.
     pub fn take(&mut self, number: u64) -> Option<Waiting<Operation>> {
         let (request, resource, rank) = self.requests.remove(&number)?;
+        self.scans -= usize::from(matches!(request.content, Operation::Scan { .. }));
         if let Some(waiters) = self.waiting.get_mut(&resource) {
             waiters.ranks.remove(&rank);
             waiters.prepares -= usize::from(is_prepare(&request.content));
@@ -192,6 +196,7 @@ impl BlockedRequests {
     pub fn drain(&mut self) -> Vec<RequestId> {
         self.waiting.clear();
         self.due.clear();
+        self.scans = 0;
         std::mem::take(&mut self.requests).into_values().map(|(request, ..)| request.caller.request).collect()
     }
 
@@ -200,7 +205,7 @@ impl BlockedRequests {
         self.requests.is_empty() && self.waiting.is_empty() && self.due.is_empty()
     }
 
-    /// Panics if a prepare that may hold keys elsewhere waits for no younger transaction. That could be a deadlock.
+    /// Panics if a prepare that is not patient waits only for older transactions. That could be a deadlock.
     pub fn check(&self, partition: &Partition, proposed: &ProposedHolds) {
         for (request, resource, _) in self.requests.values().filter(|(_, resource, _)| !self.due.contains(resource)) {
             let Operation::Txn(Command::Prepare(prepare)) = &request.content else { continue };

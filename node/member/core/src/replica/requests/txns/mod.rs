@@ -106,8 +106,8 @@ impl Transactions {
         }
     }
 
-    /// A prepare can follow a decision in the log, and need not wait until that is applied. It may not while requests of
-    /// another kind wait for the key, because a series of transactions would starve them.
+    /// The leader can propose a prepare directly after the decision of the key's writer, before that is applied. It does
+    /// not while requests of another kind wait for the key, because a series of transactions would starve them.
     fn conflict_with_holds(&self, partition: &Partition, operation: &Operation) -> Conflict {
         conflict_of(partition, &self.proposed_holds, operation, |id, resource| {
             self.blocked.only_prepares_wait_for(resource) && self.decisions_of(id).next().is_some()
@@ -229,10 +229,14 @@ impl Transactions {
         resource: &txn::Resource,
         progress: Progress,
     ) -> bool {
-        let is_released = progress == Progress::Released;
-        let is_taken = self.proposed_holds.takes(resource) || (is_released && partition.holds_exclusively(resource));
+        let (is_released, is_held) = (progress == Progress::Released, partition.holds_exclusively(resource));
+        let is_taken = self.proposed_holds.takes(resource) || (is_released && is_held);
         match operation {
             _ if is_released && !is_taken => false,
+            // A proposed prepare does not block these.
+            Operation::Get { .. } | Operation::Scan { .. } | Operation::Watch(_) => !is_released,
+            // Shared holds block until their decisions are applied.
+            _ if !is_released && !is_held => true,
             _ if is_taken && planted(Bug::PrepareWaitsForOlder) => true,
             // A prepare that holds keys elsewhere must not wait for a new holder that is older.
             Operation::Txn(txn::Command::Prepare(prepare)) if !(is_taken && prepare.is_patient) => {

@@ -1,8 +1,10 @@
 //! Holds of prepares that are proposed but not applied. Without them, a conflicting prepare would learn of the conflict only after a round
-//! of consensus. Proposed decisions are listed too, because a prepare can follow them.
+//! of consensus.
 //!
-//! They decide nothing: only applied entries hold keys and locks. If an entry is never committed, its holds are removed when this replica
-//! stops leading.
+//! They only delay requests: only applied entries hold keys and locks. If an entry is never committed, its holds are removed when this
+//! replica stops leading.
+//!
+//! Proposed decisions are listed too. The leader uses them as it did while they were in the finish queue.
 
 use std::collections::{BTreeMap, VecDeque};
 
