@@ -177,12 +177,10 @@ impl Feed {
         }
         match reply {
             Reply::Watch(Response::Changes { batch, is_current }) => {
-                let has_advanced = batch.reached > query.after;
+                self.sources[at].search.has_advanced |= batch.reached > query.after;
                 self.publish(partition, batch);
                 if is_current {
                     self.sources[at].current_at = now;
-                }
-                if is_current || has_advanced {
                     self.sources[at].search = Search::default();
                     return true;
                 }
@@ -198,7 +196,8 @@ impl Feed {
             Reply::Refused(Refusal::Restoring) => self.sources[at].search.is_restoring = true,
             _ => {}
         }
-        let Some(search) = self.sources[at].search.fail() else { return true };
+        // A replica that is behind may have more of the changes that the others have forgotten.
+        let Some(search) = self.sources[at].search.fail().filter(|search| !search.has_advanced) else { return true };
         if search.is_restoring && search.forgotten_at.is_none() {
             self.restoring.insert(partition);
         }

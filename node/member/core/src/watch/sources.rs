@@ -32,6 +32,8 @@ pub(super) struct Search {
     candidates: usize,
     /// The highest index of a replica that has forgotten the requested changes.
     pub(super) forgotten_at: Option<u64>,
+    /// Whether a replica had new changes, although it was not current.
+    pub(super) has_advanced: bool,
     /// Whether a replica has reported an unfinished restore.
     pub(super) is_restoring: bool,
     /// Number of members that lack the requested changes or bookmark.
