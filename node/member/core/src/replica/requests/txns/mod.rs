@@ -106,8 +106,8 @@ impl Transactions {
         }
     }
 
-    /// The leader can propose a prepare directly after the decision of the key's writer, before that is applied. It does
-    /// not while requests of another kind wait for the key, because a series of transactions would starve them.
+    /// A writer whose decision has arrived does not block a prepare, because the prepare comes later in the log. The
+    /// writer still blocks it if other kinds of requests wait for the key. A series of transactions would starve them.
     fn conflict_with_holds(&self, partition: &Partition, operation: &Operation) -> Conflict {
         conflict_of(partition, &self.proposed_holds, operation, |id, resource| {
             self.blocked.only_prepares_wait_for(resource) && self.decisions_of(id).next().is_some()
@@ -233,7 +233,7 @@ impl Transactions {
         let is_taken = self.proposed_holds.takes(resource) || (is_released && is_held);
         match operation {
             _ if is_released && !is_taken => false,
-            // A proposed prepare does not block these.
+            // These reads can return before a proposed prepare is applied.
             Operation::Get { .. } | Operation::Scan { .. } | Operation::Watch(_) => !is_released,
             // Shared holds block until their decisions are applied.
             _ if !is_released && !is_held => true,

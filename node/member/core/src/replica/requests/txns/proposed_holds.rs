@@ -4,7 +4,7 @@
 //! They only delay requests: only applied entries hold keys and locks. If an entry is never committed, its holds are removed when this
 //! replica stops leading.
 //!
-//! Proposed decisions are listed too. The leader uses them as it did while they were in the finish queue.
+//! Proposed decisions are listed too. They let the next prepare start early, and show which conditions are certain to fail.
 
 use std::collections::{BTreeMap, VecDeque};
 
