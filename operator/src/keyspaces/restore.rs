@@ -9,6 +9,8 @@
 //! ```
 //!
 //! A replacement that has failed or can't start is not retried, because it would delete data at a time that the user does not expect.
+//! The restore of a new keyspace is retried, because the store's owner can correct some causes without a change of this resource. Each
+//! pause is as long as all earlier attempts and pauses together.
 
 use std::sync::Arc;
 
@@ -21,11 +23,25 @@ use serde_json::json;
 use crate::backups::cluster;
 use crate::backups::job::digest;
 use crate::backups::outcome::{Run, State, Step, starting};
-use crate::backups::report::{self, Cause, RETRY_AFTER_S};
+use crate::backups::report::{self, Cause};
 use crate::custom_resources::keyspaces::{is_bound, name_in_store};
 
 /// Time after which a replacement fails if it is not running.
 const START_WITHIN_S: i64 = 600;
+/// Shortest and longest pause before a failed restore starts again.
+const MIN_PAUSE_S: i64 = 600;
+const MAX_PAUSE_S: i64 = 6 * 3600;
+
+/// Phrases in the messages of `annulus backup restore`, and their replacements. Longer phrases come before their parts.
+const FIELDS: [(&str, &str); 7] = [
+    ("list the keyspaces with --dry-run in place of --keyspace", "correct spec.restore.keyspace"),
+    ("--store, or `store` on Kubernetes", "spec.restore.backup"),
+    ("with --key-file", "in the encryptionSecret of the schedule or backup"),
+    ("raise the quota", "raise spec.quota"),
+    ("--keyspace", "spec.restore.keyspace"),
+    ("--time", "spec.restore.time"),
+    ("--name", "spec.restore.backup"),
+];
 
 /// Returns the status of the current `spec.restore`, if it has one yet.
 pub(super) fn current(resource: &StorageKeyspace) -> Option<&KeyspaceRestoreStatus> {
@@ -54,6 +70,41 @@ fn with(status: &KeyspaceRestoreStatus, phase: &str, cause: Cause) -> KeyspaceRe
         message: cause.message,
         ..status.clone()
     }
+}
+
+/// Rewrites a message of the Job, so that it names fields of the resource. Advice about other flags is left out, because the user
+/// can't set them.
+fn with_fields(text: &str) -> String {
+    let rewritten = |part: &str| {
+        let has_other_flag = part.contains("--timeout");
+        let part = FIELDS.iter().fold(part.to_owned(), |part, (phrase, field)| part.replace(phrase, field));
+        let is_flag = |word: &str| word.starts_with("--");
+        (!has_other_flag && !part.split([' ', '`']).any(is_flag)).then_some(part)
+    };
+    let text = text.replace(".\n", ". ").replace('\n', ". ");
+    let parts = text.split_inclusive(". ").flat_map(|it| it.split_inclusive("; "));
+    let parts = Vec::from_iter(parts.map(str::trim).filter(|part| !part.is_empty()).filter_map(rewritten));
+    match parts.join(" ").trim_end_matches([';', '.']) {
+        "" => "see the log of the Job in the store's namespace".to_owned(),
+        text => text.to_owned(),
+    }
+}
+
+/// Returns the status after a Job has failed, and the step that makes room for the next attempt.
+fn failed(status: &KeyspaceRestoreStatus, run: &Run, error: &str, now_s: i64) -> (KeyspaceRestoreStatus, Option<Step>) {
+    let failing_s = report::seconds(status.accepted_at.as_deref()).map_or(0, |at_s| run.since_s - at_s);
+    let (retry_s, error) = (run.since_s + failing_s.clamp(MIN_PAUSE_S, MAX_PAUSE_S), with_fields(error));
+    let message = match status.replaced_id {
+        Some(_) => {
+            format!("the restore failed, and the keyspace is unchanged. Change or remove spec.restore. Cause: {error}")
+        }
+        None => format!(
+            "the restore failed: {error}. The operator retries it at {}, or at once if spec.restore or spec.quota changes",
+            report::time(retry_s)
+        ),
+    };
+    let step = run.stop().filter(|_| run.is_outdated || now_s >= retry_s);
+    (with(status, phases::FAILED, Cause::new("JobFailed", message)), step)
 }
 
 /// Returns the first status of a restore. `id` is that of the existing keyspace.
@@ -99,7 +150,8 @@ pub(super) fn advance(
             let state =
                 summary.keys.zip(summary.time.as_ref()).map(|(keys, time)| format!(": {keys} keys as of {time}"));
             let message = format!("the keyspace is restored{}", state.unwrap_or_default());
-            let message = summary.warnings.iter().fold(message, |text, warning| format!("{text}. Warning: {warning}"));
+            let warnings = summary.warnings.iter().map(|warning| with_fields(warning));
+            let message = warnings.fold(message, |text, warning| format!("{text}. Warning: {warning}"));
             let completed = with(status, phases::COMPLETED, Cause::new("Completed", message));
             (KeyspaceRestoreStatus { time: summary.time.clone(), ..completed }, None)
         }
@@ -121,20 +173,12 @@ pub(super) fn advance(
             with(status, phases::PENDING, blocker.clone().unwrap_or_else(starting)),
             blocker.is_none().then_some(Step::Start),
         ),
-        Some((run, State::Failed(error))) => {
-            let message = match status.replaced_id {
-                Some(_) => format!(
-                    "the restore failed, and the keyspace is unchanged. Change or remove spec.restore. Cause: {error}"
-                ),
-                None => format!("the restore failed, and the operator retries it: {error}"),
-            };
-            let retries = run.is_outdated || now_s - run.since_s >= RETRY_AFTER_S;
-            (with(status, phases::FAILED, Cause::new("JobFailed", message)), run.stop().filter(|_| retries))
-        }
+        Some((run, State::Failed(error))) => failed(status, run, error, now_s),
         Some((run, state)) => {
             let phase = if matches!(state, State::Running { .. }) { phases::RUNNING } else { phases::PENDING };
             let Cause { reason, message } = run.activity();
-            let cause = Cause::new(reason, format!("the restore runs in the store's namespace: {message}"));
+            let cause =
+                Cause::new(reason, format!("the restore runs in the store's namespace: {}", with_fields(&message)));
             (with(status, phase, cause), run.stop().filter(|_| run.is_outdated))
         }
     }
@@ -193,4 +237,28 @@ pub(super) fn options(
         options.extend(["--replace".to_owned(), format!("--if-id={replaced}")]);
     }
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_name_fields_and_no_flags() {
+        for (text, expected) in [
+            (
+                "`a.b` is too large; raise the quota; nothing was changed",
+                "`a.b` is too large; raise spec.quota; nothing was changed",
+            ),
+            (
+                "no response\n  Nothing was changed. Try again, or increase --timeout.",
+                "no response. Nothing was changed",
+            ),
+            ("unknown issuer. Pass the store's CA with --ca or ANNULUS_CA.", "unknown issuer"),
+            ("there is no keyspace `a.b--c`", "there is no keyspace `a.b--c`"),
+            ("unexpected argument --if-id", "see the log of the Job in the store's namespace"),
+        ] {
+            assert_eq!(with_fields(text), expected);
+        }
+    }
 }

@@ -282,7 +282,7 @@ async fn a_new_keyspace_waits_for_its_restore_which_reads_only_its_namespace() {
     assert!(arguments.starts_with(expected), "{arguments}");
     scene.until_keyspace(TEAM, "copy", "Failed JobFailed").await;
     assert_eq!(scene.stored(), [""; 0]);
-    scene.skip(60).await;
+    scene.skip(600).await;
     scene.job("keyspace").await;
     scene.nodes.keyspaces().replace("team.copy");
     scene.end_job("keyspace", None).await;
@@ -293,6 +293,33 @@ async fn a_new_keyspace_waits_for_its_restore_which_reads_only_its_namespace() {
         })
         .await;
     assert!(scene.jobs("keyspace").is_empty());
+}
+
+#[tokio::test]
+async fn a_failed_restore_names_fields_and_waits_longer_after_each_attempt() {
+    let mut scene = Scene::for_teams().await;
+    scene.add_schedule();
+    scene.add_keyspace(TEAM, "copy", json!({"restore": {"keyspace": "typo"}}));
+    let error = "there is no keyspace `team.typo` as of today; choose another state with --time or --name, or list the keyspaces \
+                 with --dry-run in place of --keyspace; nothing was changed";
+    let job = |scene: &Scene| scene.jobs("keyspace").pop().and_then(|job| job.uid());
+    for pause_s in [600, 600, 1200, 2400] {
+        scene.end_job("keyspace", Some(error)).await;
+        let message = scene.until_keyspace(TEAM, "copy", "Failed JobFailed").await.message;
+        let remedy = "with spec.restore.time or spec.restore.backup, or correct spec.restore.keyspace;";
+        assert!(
+            message.contains(remedy) && message.contains("retries it at 20") && !message.contains("--"),
+            "{message}"
+        );
+        let failed = job(&scene);
+        scene.replace_operator();
+        scene.skip(pause_s - 30).await;
+        assert_eq!(job(&scene), failed, "{pause_s}");
+        scene.until("the next attempt", |scene| job(scene) != failed).await;
+    }
+    scene.end_job("keyspace", Some(error)).await;
+    scene.change_keyspace("copy", json!({"restore": {"keyspace": "db"}}));
+    assert!(scene.job("keyspace").await.1.contains("--keyspace=team.db "));
 }
 
 #[tokio::test]
