@@ -1333,13 +1333,13 @@ spec:
                     type: object
                   size:
                     default: 10Gi
-                    description: 'Size of each member''s volume. You can increase it if the storage class allows volume expansion. Volumes never shrink, so you can''t decrease it below status.volumeSize. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.'
+                    description: 'Size of each member''s volume. A higher size expands the volumes, if their storage class allows that. Otherwise, and for a lower size, the operator replaces the members one at a time, if the data fits. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.'
                     maxLength: 32
                     pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?$
                     type: string
                   storageClassName:
                     default: ''
-                    description: 'Storage class of the volumes. It can''t be changed later. If empty, the default class of the Kubernetes cluster is used. Use "-" for manually provisioned volumes without a class. Default: empty. Example: fast-ssd.'
+                    description: 'Storage class of the volumes. Changing it replaces the members one at a time. If empty, the default class of the Kubernetes cluster is used. Use "-" for manually provisioned volumes without a class. Default: empty. Example: fast-ssd.'
                     maxLength: 253
                     type: string
                 type: object
@@ -1505,8 +1505,6 @@ spec:
             x-kubernetes-validations:
             - message: 'replicas is below replicationFactor, but each replica of a key needs its own member: increase replicas or decrease replicationFactor'
               rule: self.replicationFactor <= self.replicas
-            - message: storage.storageClassName can't be changed, because existing volumes can't move to another storage class
-              rule: '!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName'
             - message: 'security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off'
               rule: '!has(self.security) || self.security.clients == ''Open'' || !has(self.tls) || (self.tls.members == ''Required'' && (!has(self.tls.clients) || self.tls.clients != ''Off''))'
             - message: 'tls.clients Required needs certificates on all members: tls.members must not be Off'
@@ -1856,6 +1854,7 @@ spec:
                   - Moving: replicas are being copied to other members.
                   - Rolling: members are restarting one at a time.
                   - Replacing: a new member is replacing a lost member.
+                  - Migrating: members on new volumes are replacing the others, after a change of spec.storage.
                   - Mending: missing Kubernetes objects are being recreated.
                   - Restarting: a member is restarting, and needs no help.
                   - NodeDown: the node of a member is down.
@@ -1897,7 +1896,7 @@ spec:
 
                       - 'Paused': spec.paused is true.
                       - 'DeletionProtected': spec.deletionProtection blocks the deletion.
-                      - 'VolumeNotBound': a PersistentVolumeClaim has no volume.
+                      - 'VolumeNotBound': a PersistentVolumeClaim has no volume, or the storage class does not exist.
                       - 'NodeDown': a member's node is down.
                       - 'HungDisk': a member's disk does not finish its writes.
                       - 'LinkDown': two running members don't reach each other.
@@ -1909,7 +1908,7 @@ spec:
                       - 'QuorumAtRisk': the step would leave a partition without a quorum.
                       - 'MassFailure': too many members are missing at the same time.
                       - 'ReplacementBudget': spec.replacement.maxConcurrent is reached.
-                      - 'DiskSpace': the remaining members do not have enough disk space.
+                      - 'DiskSpace': the remaining members or the new volumes do not have enough disk space.
                       - 'DrainRefused': too few members would remain.
                       - 'StoreRefuses': the store rejected the step.
                       - 'SecurityUnsupported': the image can't enforce spec.security or spec.tls, so the store is not created.
@@ -2088,8 +2087,6 @@ spec:
         title: StorageCluster
         type: object
         x-kubernetes-validations:
-        - message: storage.size can't shrink below status.volumeSize, because the volumes already have that size
-          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0
         - message: 'restore can''t be removed before it has finished, because the store may have only a part of the keys: correct it, or delete the StorageCluster'
           rule: '!has(oldSelf.spec.restore) || has(self.spec.restore) || (has(self.status) && has(self.status.restore) && has(self.status.restore.phase) && self.status.restore.phase in [''Completed'', ''Skipped''])'
         - message: metadata.name must have at most 40 characters, because it is the prefix of member names

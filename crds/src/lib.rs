@@ -113,6 +113,10 @@ pub mod annotations {
     pub const RESIZED_AT: &str = "annulus.dev/resized-at";
     /// On a volume: the size that `spec.storage.autoGrow` has chosen for all volumes.
     pub const GROWN_SIZE: &str = "annulus.dev/grown-size";
+    /// On a volume: the last value of `spec.storage.storageClassName` that it has satisfied. Absent if that was empty.
+    pub const SPEC_CLASS: &str = "annulus.dev/spec-storage-class";
+    /// On a volume: the last value of `spec.storage.size` that it has satisfied.
+    pub const SPEC_SIZE: &str = "annulus.dev/spec-size";
     /// On a volume: the bytes of its file system before its last resize. Only with `spec.storage.autoGrow`.
     pub const DISK_BYTES_BEFORE: &str = "annulus.dev/disk-bytes-before";
     /// On a volume: its store was created with default requests for CPU and memory.

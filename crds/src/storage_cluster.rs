@@ -54,7 +54,6 @@ pub const MAX_REPLICAS: i32 = 1000;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Reason why the next step waits", priority = 1),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "Explanation of the current step or wait, and what to do", priority = 1),
-    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0").message("storage.size can't shrink below status.volumeSize, because the volumes already have that size"),
     validation = Rule::new("!has(oldSelf.spec.restore) || has(self.spec.restore) || (has(self.status) && has(self.status.restore) && has(self.status.restore.phase) && self.status.restore.phase in ['Completed', 'Skipped'])").message("restore can't be removed before it has finished, because the store may have only a part of the keys: correct it, or delete the StorageCluster"),
     validation = Rule::new("self.metadata.name.size() <= 40").message("metadata.name must have at most 40 characters, because it is the prefix of member names"),
     validation = Rule::new("!self.metadata.name.endsWith('-members')").message("metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster"),
@@ -64,8 +63,6 @@ pub const MAX_REPLICAS: i32 = 1000;
 #[cfg_attr(feature = "kubernetes", x_kube(
     validation = Rule::new("self.replicationFactor <= self.replicas")
         .message("replicas is below replicationFactor, but each replica of a key needs its own member: increase replicas or decrease replicationFactor"),
-    validation = Rule::new("!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName")
-        .message("storage.storageClassName can't be changed, because existing volumes can't move to another storage class"),
     validation = Rule::new("!has(self.security) || self.security.clients == 'Open' || !has(self.tls) || (self.tls.members == 'Required' && (!has(self.tls.clients) || self.tls.clients != 'Off'))")
         .message("security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off"),
     validation = Rule::new("!has(self.tls) || !has(self.tls.clients) || self.tls.clients != 'Required' || self.tls.members != 'Off'")
@@ -210,13 +207,13 @@ impl PullPolicy {
         .message("storage.autoGrow.maxSize must be at least storage.size, and at most 1Pi"),
 ))]
 pub struct Storage {
-    /// Size of each member's volume. You can increase it if the storage class allows volume expansion. Volumes never
-    /// shrink, so you can't decrease it below status.volumeSize. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
+    /// Size of each member's volume. A higher size expands the volumes, if their storage class allows that. Otherwise, and
+    /// for a lower size, the operator replaces the members one at a time, if the data fits. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
     #[serde(default = "ten_gibibytes")]
     #[schemars(schema_with = "schema::quantity")]
     pub size: String,
-    /// Storage class of the volumes. It can't be changed later. If empty, the default class of the Kubernetes cluster
-    /// is used. Use "-" for manually provisioned volumes without a class. Default: empty. Example: fast-ssd.
+    /// Storage class of the volumes. Changing it replaces the members one at a time. If empty, the default class of the
+    /// Kubernetes cluster is used. Use "-" for manually provisioned volumes without a class. Default: empty. Example: fast-ssd.
     #[serde(default)]
     #[schemars(length(max = 253))]
     pub storage_class_name: String,
@@ -499,6 +496,7 @@ pub struct StorageClusterStatus {
     /// - Moving: replicas are being copied to other members.
     /// - Rolling: members are restarting one at a time.
     /// - Replacing: a new member is replacing a lost member.
+    /// - Migrating: members on new volumes are replacing the others, after a change of spec.storage.
     /// - Mending: missing Kubernetes objects are being recreated.
     /// - Restarting: a member is restarting, and needs no help.
     /// - NodeDown: the node of a member is down.
@@ -701,7 +699,7 @@ pub struct PlanStatus {
     ///
     /// - `Paused`: spec.paused is true.
     /// - `DeletionProtected`: spec.deletionProtection blocks the deletion.
-    /// - `VolumeNotBound`: a PersistentVolumeClaim has no volume.
+    /// - `VolumeNotBound`: a PersistentVolumeClaim has no volume, or the storage class does not exist.
     /// - `NodeDown`: a member's node is down.
     /// - `HungDisk`: a member's disk does not finish its writes.
     /// - `LinkDown`: two running members don't reach each other.
@@ -713,7 +711,7 @@ pub struct PlanStatus {
     /// - `QuorumAtRisk`: the step would leave a partition without a quorum.
     /// - `MassFailure`: too many members are missing at the same time.
     /// - `ReplacementBudget`: spec.replacement.maxConcurrent is reached.
-    /// - `DiskSpace`: the remaining members do not have enough disk space.
+    /// - `DiskSpace`: the remaining members or the new volumes do not have enough disk space.
     /// - `DrainRefused`: too few members would remain.
     /// - `StoreRefuses`: the store rejected the step.
     /// - `SecurityUnsupported`: the image can't enforce spec.security or spec.tls, so the store is not created.

@@ -74,7 +74,6 @@ fn only_mutable_fields_can_be_changed() {
     for (field, value, reason) in [
         ("replicationFactor", json!(7), "replicas is below replicationFactor"),
         ("partitions", json!(64), "partitions can't be changed"),
-        ("storage", json!({"size": "2Gi"}), "storageClassName can't be changed"),
     ] {
         let mut new = old.clone();
         new[field] = value;
@@ -84,6 +83,8 @@ fn only_mutable_fields_can_be_changed() {
     for (field, value) in [
         ("storage", json!({"size": "2048Mi", "storageClassName": "fast"})),
         ("storage", json!({"size": "3Gi", "storageClassName": "fast"})),
+        ("storage", json!({"size": "2Gi", "storageClassName": "slow"})),
+        ("storage", json!({"size": "2Gi"})),
         ("replicas", json!(3)),
         ("replicationFactor", json!(5)),
         ("replicationFactor", json!(1)),
@@ -97,7 +98,7 @@ fn only_mutable_fields_can_be_changed() {
 }
 
 #[test]
-fn storage_size_can_be_reduced_to_the_actual_volume_size() {
+fn storage_size_can_be_reduced_below_the_size_of_the_volumes() {
     let of_size = |size: &str, volumes: Option<&str>| {
         let mut cluster = cluster(json!({"storage": {"size": size}}));
         let status = volumes.map(|size| serde_json::from_value(json!({"volumeSize": size})).unwrap());
@@ -108,8 +109,10 @@ fn storage_size_can_be_reduced_to_the_actual_volume_size() {
         let (new, old) = (of_size(size, volumes), of_size("100Gi", volumes));
         validate_cel_update(&new, &old).err().map(|errors| format!("{errors:?}")).unwrap_or_default()
     };
-    assert!(refusal("9Gi", Some("10Gi")).contains("can't shrink below status.volumeSize"));
-    for (size, volumes) in [("10Gi", Some("10Gi")), ("20Gi", Some("10Gi")), ("200Gi", Some("100Gi")), ("1Gi", None)] {
+    assert!(refusal("63Mi", Some("10Gi")).contains("at least 64Mi"));
+    for (size, volumes) in
+        [("9Gi", Some("10Gi")), ("10Gi", Some("10Gi")), ("20Gi", Some("10Gi")), ("200Gi", Some("100Gi")), ("1Gi", None)]
+    {
         assert_eq!(refusal(size, volumes), "", "{size} {volumes:?}");
     }
 }

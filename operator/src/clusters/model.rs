@@ -75,6 +75,7 @@ pub struct Cluster {
     pub omits_user: bool,
     /// Size that `spec.storage.autoGrow` has chosen last, according to the claims. `None` if the volumes never grew that way.
     pub grown_bytes: Option<u64>,
+    pub volumes: WantedVolumes,
     /// Whether pods get default requests: the store is new, or its claims record that.
     pub has_default_requests: bool,
     /// Members to drain: they lose all replicas but remain members.
@@ -88,6 +89,28 @@ pub struct Cluster {
     pub was_made: bool,
     /// Members in the previous status.
     pub known: BTreeMap<String, Known>,
+}
+
+/// The volumes that `spec.storage` describes, and the obstacles to them.
+#[derive(Debug, Clone, Default)]
+pub struct WantedVolumes {
+    /// `spec.storage.size` without automatic growth.
+    pub spec_size: String,
+    /// Whether the storage class is known not to exist.
+    pub lacks_class: bool,
+    /// Reason why the data does not fit on the volumes that must replace the current ones.
+    pub shortage: Option<String>,
+    /// Size of new claims while the data does not fit on smaller volumes.
+    pub kept_bytes: Option<u64>,
+}
+
+/// A change of `spec.storage` that only a new volume can satisfy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeChange {
+    Class,
+    Smaller,
+    /// Only if the storage class does not allow expansion.
+    Larger,
 }
 
 /// Volumes that an earlier StorageCluster of the same name left.
@@ -168,10 +191,25 @@ pub struct Volume {
     pub is_kept_by_argo: bool,
     /// Whether the storage class allows expansion. `None` if unknown.
     pub may_grow: Option<bool>,
+    /// Reason why another volume must replace this one.
+    pub change: Option<VolumeChange>,
+    /// Whether `spec.storage.size` was lowered below its size. It then has no effect on the size of other volumes.
+    pub is_oversized: bool,
+    /// The values of `spec.storage` that it has last satisfied. `None` for the claim of an older release.
+    pub record: Option<StorageRecord>,
+    /// Explanation for a claim that has another class than the spec, although the spec has not changed.
+    pub class_trouble: Option<String>,
     /// Reason why the claim has no volume.
     pub trouble: Option<String>,
     /// Whether identifying labels or annotations were removed or changed, so that only the name identifies the claim.
     pub lacks_marks: bool,
+}
+
+/// The values of `spec.storage` in the annotations of a claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StorageRecord {
+    pub class: String,
+    pub size: String,
 }
 
 /// A member's pod.
@@ -258,6 +296,13 @@ pub const START_SECONDS: i64 = 60;
 /// Upper bound for a plausible ordinal.
 const MAX_ORDINAL: u64 = 1_000_000_000_000;
 
+impl Volume {
+    /// Returns the smaller of the request and the capacity. A driver can round a volume up, and a resize can be unfinished.
+    pub fn size_bytes(&self) -> u64 {
+        if self.capacity_bytes == 0 { self.requested_bytes } else { self.capacity_bytes.min(self.requested_bytes) }
+    }
+}
+
 impl Pod {
     /// Returns whether the image or the configuration is at fault, so that a replacement pod would fail too.
     pub fn is_made_wrong(&self) -> bool {
@@ -340,7 +385,7 @@ impl Observed {
 /// Returns the size that `spec.storage.autoGrow` has chosen last.
 pub fn grown_bytes(members: &BTreeMap<String, Member>) -> Option<u64> {
     let volumes = members.values().filter_map(|member| member.volume.as_ref());
-    volumes.filter(|volume| !volume.is_retired).filter_map(|volume| volume.grown_bytes).max()
+    volumes.filter(|volume| !volume.is_retired && !volume.is_oversized).filter_map(|volume| volume.grown_bytes).max()
 }
 
 impl Member {
@@ -416,6 +461,16 @@ impl Member {
     /// Returns whether the claim exists and is neither lost nor being deleted.
     pub fn has_volume(&self) -> bool {
         self.volume.as_ref().is_some_and(|volume| !volume.is_deleting && !volume.is_lost)
+    }
+
+    /// Returns whether the claim has never had a volume, so that it can't have data.
+    pub fn has_unbound_claim(&self) -> bool {
+        self.volume.as_ref().is_some_and(|volume| !volume.is_bound && !volume.is_lost && volume.mark.is_none())
+    }
+
+    /// Returns the reason why a member on another volume must replace this one.
+    pub fn volume_change(&self) -> Option<VolumeChange> {
+        self.volume.as_ref().filter(|volume| !volume.is_retired)?.change
     }
 
     /// Returns whether only a retained claim remains of the member.

@@ -144,7 +144,12 @@ fn storage(
     members: &BTreeMap<String, Member>,
     report: &mut impl FnMut(&'static str, String),
 ) {
-    let volumes = || members.values().filter_map(|member| member.volume.as_ref()).filter(|volume| !volume.is_retired);
+    let volumes = || {
+        members
+            .values()
+            .filter_map(|member| member.volume.as_ref())
+            .filter(|volume| !volume.is_retired && !volume.is_oversized)
+    };
     // A volume can be larger than its claim requests, for example because its driver rounds up.
     let largest = volumes().map(|volume| volume.capacity_bytes.min(volume.requested_bytes)).max().unwrap_or_default();
     if let Some(Err(reason)) = spec.storage.auto_grow.as_ref().map(AutoGrow::rules) {
@@ -171,7 +176,8 @@ fn storage(
             report(
                 "spec.storage.size",
                 format!(
-                    "{} is less than the size of the volumes ({largest} bytes), and volumes can't shrink: set it to at least that size",
+                    "{} is less than the size of the volumes ({largest} bytes): set it to at least that size. If you lower it after \
+                     that, the operator replaces the volumes",
                     spec.storage.size
                 ),
             );
@@ -180,7 +186,7 @@ fn storage(
         Some(wanted) => {
             let is_stuck =
                 |volume: &Volume| (1..wanted).contains(&volume.capacity_bytes) && volume.may_grow == Some(false);
-            let stuck = volumes().any(is_stuck);
+            let stuck = volumes().filter(|volume| volume.change.is_none()).any(is_stuck);
             if stuck {
                 report(
                     "spec.storage.size",

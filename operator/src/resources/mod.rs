@@ -90,6 +90,10 @@ pub struct Facts {
     pub omits_user: bool,
     /// Size that `spec.storage.autoGrow` has chosen last. Claims pass it on to those of new members.
     pub grown_bytes: Option<u64>,
+    /// `spec.storage.size` without automatic growth. Claims record it.
+    pub spec_size: String,
+    /// Size of new claims while the data does not fit on volumes of the size in the spec.
+    pub kept_bytes: Option<u64>,
     /// Whether pods get default [`requests`]. Claims pass it on in the same way.
     pub has_default_requests: bool,
 }

@@ -24,6 +24,8 @@ pub(crate) fn default() -> Facts {
         restarted_at: None,
         omits_user: false,
         grown_bytes: None,
+        spec_size: "10Gi".to_owned(),
+        kept_bytes: None,
         has_default_requests: false,
         security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
         network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
@@ -34,7 +36,8 @@ pub(crate) fn default() -> Facts {
 pub(crate) fn full() -> Facts {
     let spec: StorageClusterSpec = serde_yaml::from_str(include_str!("golden/full-spec.yaml")).unwrap();
     let image = spec.image.clone().unwrap();
-    Facts { spec, image, restarted_at: Some("2026-12-01T10:00:00Z".to_owned()), ..default() }
+    let spec_size = spec.storage.size.clone();
+    Facts { spec, spec_size, image, restarted_at: Some("2026-12-01T10:00:00Z".to_owned()), ..default() }
 }
 
 fn second(facts: &Facts) -> MemberName {

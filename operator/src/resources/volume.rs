@@ -25,7 +25,12 @@ pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
     annotations.extend(facts.grown_bytes.map(|bytes| (annotations::GROWN_SIZE.to_owned(), quantity::text(bytes))));
     annotations
         .extend(facts.has_default_requests.then(|| (annotations::DEFAULT_REQUESTS.to_owned(), "true".to_owned())));
-    let requests = BTreeMap::from([("storage".to_owned(), Quantity(storage.size.clone()))]);
+    // A claim of the earlier size records that size, so that it is replaced with the others when the data fits.
+    let kept = facts.kept_bytes.map(quantity::text);
+    let class = Some(storage.storage_class_name.clone()).filter(|class| !class.is_empty());
+    annotations.extend(class.map(|class| (annotations::SPEC_CLASS.to_owned(), class)));
+    annotations.insert(annotations::SPEC_SIZE.to_owned(), kept.clone().unwrap_or_else(|| facts.spec_size.clone()));
+    let requests = BTreeMap::from([("storage".to_owned(), Quantity(kept.unwrap_or_else(|| storage.size.clone())))]);
     PersistentVolumeClaim {
         metadata,
         spec: Some(PersistentVolumeClaimSpec {

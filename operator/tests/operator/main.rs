@@ -7,6 +7,7 @@
 //!  damage ─────▶ scene                  the same, while members report damaged replicas
 //!  faults ─────▶ scene                  the same, while disks hang, members are slow and links are down
 //!  growth ─────▶ scene                  the same, while the disks of members fill
+//!  migration ──▶ scene                  the same, while the class or the size of the volumes changes
 //!  requests ───▶ scene                  the default requests of pods
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
@@ -35,6 +36,7 @@ mod kstatus;
 mod limits;
 mod member_keyspaces;
 mod member_security;
+mod migration;
 mod nodes;
 mod objects;
 mod plan_safety;

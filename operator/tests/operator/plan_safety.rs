@@ -65,6 +65,9 @@ impl Safety {
                     assert!(volume.expect("a volume to grow").capacity_bytes < *bytes, "volumes only grow");
                 }
                 Action::MarkVolume { .. } | Action::RetireVolume { .. } => assert!(volume.is_some(), "{action:?}"),
+                Action::RecordStorage { .. } => {
+                    assert!(volume.expect("a volume").change.is_none(), "an outdated volume stays outdated");
+                }
                 Action::RetainVolume { .. } => {
                     assert!(observed.cluster.deleting && volume.is_some(), "volumes are kept after a deletion");
                 }

@@ -689,6 +689,9 @@ enum Act {
     Wipe(Index),
     LoseVolume(Index),
     LoseStatus,
+    /// Halves the size of the volumes.
+    Halve,
+    Class(&'static str),
     /// Fails the node of a member that has not joined.
     Strand(Index),
     DeleteClaim(Index),
@@ -701,6 +704,8 @@ fn act() -> impl Strategy<Value = Act> {
         2 => prop::sample::select(vec![3, 5]).prop_map(Act::Factor),
         2 => any::<u8>().prop_map(Act::Roll),
         1 => (1..20u64).prop_map(Act::Grow),
+        1 => Just(Act::Halve),
+        2 => prop::sample::select(vec!["", "zonal", "other"]).prop_map(Act::Class),
         1 => (one(), any::<bool>()).prop_map(|(at, drains)| Act::Drain(at, drains)),
         2 => one().prop_map(Act::Down),
         2 => Just(Act::Back),
@@ -733,6 +738,11 @@ impl World {
                 let now = annulus_crds::quantity::bytes(&self.spec.storage.size).unwrap() >> 30;
                 self.spec.storage.size = format!("{}Gi", now + gib);
             }
+            Act::Halve => {
+                let now = annulus_crds::quantity::bytes(&self.spec.storage.size).unwrap() >> 30;
+                self.spec.storage.size = format!("{}Gi", now.div_ceil(2));
+            }
+            Act::Class(class) => self.spec.storage.storage_class_name = (*class).to_owned(),
             Act::Drain(at, true) => drop(self.drain.insert(pick(at))),
             Act::Drain(_, false) => self.drain.clear(),
             // Three replicas tolerate only one fault at a time.
@@ -786,6 +796,7 @@ proptest! {
         world.apply(&Act::Back);
         world.drain.clear();
         world.settle(600);
+        assert!(world.observe().members.values().all(|member| member.volume_change().is_none()));
         for _ in 0..10 {
             world.round();
             let planned = world.operate();

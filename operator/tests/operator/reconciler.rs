@@ -22,6 +22,8 @@ enum Scenario {
     MoreReplicas,
     Roll,
     GrowVolumes,
+    ShrinkVolumes,
+    ChangeClass,
     LoseNode,
     LoseVolume,
     DeleteAndKeep,
@@ -30,7 +32,7 @@ enum Scenario {
     RecreateOlder,
 }
 
-const ALL: [Scenario; 13] = [
+const ALL: [Scenario; 15] = [
     Scenario::Create,
     Scenario::Grow,
     Scenario::Shrink,
@@ -38,6 +40,8 @@ const ALL: [Scenario; 13] = [
     Scenario::MoreReplicas,
     Scenario::Roll,
     Scenario::GrowVolumes,
+    Scenario::ShrinkVolumes,
+    Scenario::ChangeClass,
     Scenario::LoseNode,
     Scenario::LoseVolume,
     Scenario::DeleteAndKeep,
@@ -71,6 +75,11 @@ impl Scenario {
             Self::MoreReplicas => scene.change(json!({"replicas": 5, "replicationFactor": 5})),
             Self::Roll => scene.change(json!({"image": "annulus/node:2"})),
             Self::GrowVolumes => scene.change(json!({"storage": {"size": "2Gi"}})),
+            Self::ShrinkVolumes => scene.change(json!({"storage": {"size": "512Mi"}})),
+            Self::ChangeClass => {
+                scene.add_class("fast", true);
+                scene.change(json!({"storage": {"storageClassName": "fast"}}));
+            }
             Self::LoseNode => {
                 let pod = &scene.pods()[0];
                 scene.cluster.kill_node(pod.spec.as_ref().unwrap().node_name.as_ref().unwrap());
@@ -114,6 +123,8 @@ impl Scenario {
             Self::Create
             | Self::Roll
             | Self::GrowVolumes
+            | Self::ShrinkVolumes
+            | Self::ChangeClass
             | Self::LoseVolume
             | Self::Shrink
             | Self::Recreate
@@ -124,6 +135,11 @@ impl Scenario {
             Self::Delete => (0, 0),
         };
         assert_eq!((pods, claims), wanted, "{self:?}");
+        match self {
+            Self::ShrinkVolumes => assert_eq!(scene.volume_kinds(), ["local 512Mi"; 3]),
+            Self::ChangeClass => assert_eq!(scene.volume_kinds(), ["fast 1Gi"; 3]),
+            _ => {}
+        }
         if self == Self::Roll {
             let images = scene.pods().into_iter().map(|pod| pod.spec.unwrap().containers[0].image.clone().unwrap());
             assert!(images.collect::<Vec<_>>().iter().all(|image| image == "annulus/node:2"));
@@ -209,6 +225,8 @@ mod crash_after_any_write {
         adding_replicas: MoreReplicas,
         rolling: Roll,
         growing_volumes: GrowVolumes,
+        shrinking_volumes: ShrinkVolumes,
+        changing_the_class: ChangeClass,
         losing_a_node: LoseNode,
         losing_a_volume: LoseVolume,
         deleting_with_retained_volumes: DeleteAndKeep,
@@ -378,7 +396,7 @@ async fn unschedulable_pod_is_reported_and_blocks_no_other() {
 async fn invalid_spec_is_reported_and_blocks_nothing() {
     let mut scene = Scene::new(1, Scenario::Create.spec());
     scene.settle(100).await;
-    scene.change(json!({"replicas": 2, "partitions": 64, "storage": {"size": "512Mi"}}));
+    scene.change(json!({"replicas": 2, "partitions": 64, "storage": {"size": "much"}}));
     let name = scene.pods()[0].name_any();
     scene.cluster.remove::<Pod>(NAMESPACE, &name).unwrap();
     for _ in 0..20 {

@@ -60,6 +60,7 @@ impl World {
                 .unwrap();
         }
         cluster.add_storage_class("zonal", &ClassOptions { is_default: true, can_grow: true, by_zone: true });
+        cluster.add_storage_class("other", &ClassOptions { is_default: false, can_grow: true, by_zone: true });
         // The planner must not count on a pod that is deleted and still ready.
         cluster.set_stop_steps(2);
         let resource = cluster.create(&StorageCluster::new(NAME, serde_json::from_value(spec).unwrap())).unwrap();

@@ -214,6 +214,11 @@ impl Cluster<'_> {
             Action::GrowVolume { member, bytes } => {
                 self.resize_volume(member, &quantity::text(*bytes), Some(*bytes)).await
             }
+            Action::RecordStorage { member } => {
+                let class = Some(&self.facts.spec.storage.storage_class_name).filter(|class| !class.is_empty());
+                let annotations = json!({annotations::SPEC_CLASS: class, annotations::SPEC_SIZE: self.facts.spec_size});
+                self.patch_volume(member, json!({"metadata": {"annotations": annotations}})).await
+            }
             Action::MarkVolume { member, id } => {
                 let (id, store) = (id.to_string(), self.facts.store.to_string());
                 let annotations = json!({annotations::MEMBER_ID: id, annotations::STORE: store});
@@ -326,11 +331,15 @@ impl Cluster<'_> {
         let capacity_bytes = actual.and_then(|actual| actual.volume.as_ref()).map(|volume| volume.capacity_bytes);
         let must_grow = self.facts.spec.storage.auto_grow.is_some() && quantity::bytes(size) > capacity_bytes;
         let disk_bytes = actual.and_then(|actual| actual.answer.as_ref()?.disk_bytes_total).filter(|_| must_grow);
-        let annotations = json!({
+        let mut annotations = json!({
             annotations::RESIZED_AT: self.observed.now_s.to_string(),
             annotations::GROWN_SIZE: grown_bytes.map(quantity::text),
             annotations::DISK_BYTES_BEFORE: disk_bytes.map(|bytes| bytes.to_string()),
         });
+        // A volume that waits for a smaller successor can still grow, and must stay outdated.
+        if actual.and_then(|actual| actual.volume.as_ref()).is_some_and(|it| it.record.is_some() && !it.is_oversized) {
+            annotations[annotations::SPEC_SIZE] = json!(self.facts.spec_size);
+        }
         let spec = json!({"resources": {"requests": {"storage": size}}});
         self.patch_volume(member, json!({"metadata": {"annotations": annotations}, "spec": spec})).await
     }

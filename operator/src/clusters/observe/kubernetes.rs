@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use annulus_crds::{annotations, labels};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod as KubePod};
+use k8s_openapi::api::storage::v1::StorageClass;
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
 use kube::runtime::reflector::ObjectRef;
 
-use super::{identity, resize, trouble};
+use super::{identity, resize, trouble, volume_changes};
 use crate::clusters::model::{Cluster, Leftovers, Member, Pod, Trouble, TroubleKind, Volume};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::nodes::is_node_down;
@@ -23,6 +24,11 @@ const ORDINALS_SEARCHED: u64 = 10_000;
 
 /// Time that a kubelet gets to remove a pod after the end of its grace period.
 const OVERDUE_SECONDS: i64 = 60;
+
+/// Annotation of a claim that Kubernetes has passed to a provisioner.
+const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+/// Provisioning that takes no longer than this needs no explanation.
+const PROVISIONING_SECONDS: i64 = 120;
 
 /// Returns the cluster name in an object's labels.
 pub(super) fn instance(meta: &ObjectMeta) -> Option<&str> {
@@ -132,19 +138,42 @@ impl<'a> Names<'a> {
     }
 }
 
+/// Returns whether the class with this value of `spec.storage.storageClassName` is known not to exist.
+pub(super) fn lacks_class(caches: &Caches, name: &str) -> bool {
+    name != "-" && !caches.classes.is_empty() && find_class(caches, Some(name).filter(|it| !it.is_empty())).is_none()
+}
+
+/// Returns the class with this name, or else the default class.
+fn find_class(caches: &Caches, name: Option<&str>) -> Option<Arc<StorageClass>> {
+    match name {
+        Some(name) => caches.classes.get(&ObjectRef::new(name)),
+        None => caches.classes.find(is_default),
+    }
+}
+
+fn is_default(class: &StorageClass) -> bool {
+    class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true")
+}
+
+/// Reports a pending claim whose provisioner has had enough time.
+fn why_not_provisioned(claim: &PersistentVolumeClaim, now_s: i64) -> Option<String> {
+    let (name, provisioner) = (claim.name_any(), claim.annotations().get(PROVISIONER)?);
+    (now_s - claim.creation_timestamp()?.0.as_second() >= PROVISIONING_SECONDS).then(|| {
+        format!(
+            "the provisioner {provisioner} has created no volume for claim {name}: check that it runs, and see `kubectl describe \
+             persistentvolumeclaim {name}`"
+        )
+    })
+}
+
 fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now_s: i64) -> Volume {
     let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
     let spec = claim.spec.clone().unwrap_or_default();
     // Without a class, volumes are created by an administrator, and no driver resizes them.
     let is_static = spec.storage_class_name.as_deref() == Some("");
     let class = spec.storage_class_name.filter(|name| !name.is_empty());
-    let found = match &class {
-        None if is_static => None,
-        Some(name) => caches.classes.get(&ObjectRef::new(name)),
-        None => {
-            caches.classes.find(|class| class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true"))
-        }
-    };
+    let found = find_class(caches, class.as_deref()).filter(|_| !is_static);
+    let has_default_class = class.is_some() && found.as_deref().is_some_and(is_default);
     let name = claim.name_any();
     let is_lost = phase == "Lost";
     let knows_classes = !caches.classes.is_empty();
@@ -156,14 +185,14 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
              without a class and with at least the requested size"
         )),
         (Some(class), None) if is_pending => Some(format!(
-            "claim {name} needs storage class {class}, which does not exist: create the class, or, if there is no store yet, delete the \
-             StorageCluster and create it with another one"
+            "claim {name} needs storage class {class}, which does not exist: create the class, or correct \
+             spec.storage.storageClassName"
         )),
         (None, None) if is_pending => Some(format!(
             "claim {name} names no storage class, and the Kubernetes cluster has no default class: mark a class as default, or \
-             create the StorageCluster again with spec.storage.storageClassName"
+             set spec.storage.storageClassName"
         )),
-        _ => None,
+        _ => why_not_provisioned(claim, now_s).filter(|_| phase == "Pending"),
     };
     let has_volume = matches!(phase, "Bound" | "Lost");
     // Old API servers report no capacity.
@@ -172,7 +201,7 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         bytes => bytes,
     };
     let may_grow = if is_static { Some(false) } else { found.map(|class| class.allow_volume_expansion == Some(true)) };
-    Volume {
+    let volume = Volume {
         uid: claim.uid().unwrap_or_default(),
         is_bound: phase == "Bound",
         is_lost,
@@ -192,8 +221,9 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         is_kept_by_argo: claim.annotations().contains_key(annotations::KEPT_BY_ARGO[0].0),
         may_grow,
         trouble,
-        lacks_marks: false,
-    }
+        ..Volume::default()
+    };
+    volume_changes::compare(volume, claim, has_default_class, &cluster.spec.storage)
 }
 
 fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod, now_s: i64) -> Pod {

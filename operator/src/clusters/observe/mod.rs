@@ -9,6 +9,7 @@ mod kubernetes;
 mod network;
 mod resize;
 mod trouble;
+mod volume_changes;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::model::{Cluster, Leftovers, Member, Observed, Store, grown_bytes};
+use super::model::{Cluster, Leftovers, Member, Observed, Store, WantedVolumes, grown_bytes};
 use super::plan::is_reachable;
 use super::validate::{self, Problem};
 use crate::context::Defaults;
@@ -95,6 +96,8 @@ pub async fn observe(
     cluster.has_default_requests = (members.is_empty() && !cluster.was_made)
         || members.values().flat_map(|member| &member.volume).any(|volume| volume.has_default_requests);
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
+    cluster.volumes.lacks_class = kubernetes::lacks_class(caches, &cluster.spec.storage.storage_class_name);
+    volume_changes::check_room(&mut cluster, &mut members);
     let answers =
         members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
     cluster.security =
@@ -154,6 +157,8 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         network: cluster.network.clone(),
         omits_user: cluster.omits_user,
         grown_bytes: cluster.grown_bytes,
+        spec_size: cluster.volumes.spec_size.clone(),
+        kept_bytes: cluster.volumes.kept_bytes,
         has_default_requests: cluster.has_default_requests,
     }
 }
@@ -178,6 +183,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         network: Network { operator_namespace: defaults.operator_namespace.clone(), isolation: Isolation::None },
         omits_user: defaults.omits_user,
         grown_bytes: None,
+        volumes: WantedVolumes { spec_size: resource.spec.storage.size.clone(), ..WantedVolumes::default() },
         has_default_requests: false,
         drain: named(annotations::DRAIN).into_iter().collect(),
         remove: named(annotations::REMOVE),

@@ -57,6 +57,8 @@ pub enum Action {
     ResizeVolume { member: String },
     /// Starts an automatic growth of all volumes with the claim of this member.
     GrowVolume { member: String, bytes: u64 },
+    /// Record on a claim that it satisfies the current `spec.storage`.
+    RecordStorage { member: String },
     /// Record the member id on a claim, so that the claim is never mistaken for an empty one.
     MarkVolume { member: String, id: MemberId },
     /// Record on a claim the store that its pod has reported.
@@ -80,6 +82,7 @@ impl Action {
             | Self::ClearPod { member, .. }
             | Self::ResizeVolume { member }
             | Self::GrowVolume { member, .. }
+            | Self::RecordStorage { member }
             | Self::RetireVolume { member }
             | Self::RetainVolume { member }
             | Self::IdentifyVolume { member, .. }

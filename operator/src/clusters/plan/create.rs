@@ -52,9 +52,10 @@ type Members<'a> = Vec<(&'a String, &'a Member)>;
 fn abandoned<'a>(observed: &Observed, members: Members<'a>) -> (Members<'a>, Members<'a>) {
     let factor = usize::try_from(observed.cluster.spec.replication_factor).unwrap_or_default();
     let could_hold = members.iter().filter(|(_, member)| !is_empty(member)).count() > factor / 2;
+    let is_unprovisioned = |member: &Member| member.has_unbound_claim() && member.volume_change().is_some();
     let is_abandoned = |(name, member): &(&String, &Member)| {
         let is_going = member.volume.as_ref().is_some_and(|volume| volume.is_deleting);
-        is_going || (!could_hold && stranded::is_abandoned(observed, name, member))
+        is_going || is_unprovisioned(member) || (!could_hold && stranded::is_abandoned(observed, name, member))
     };
     members.into_iter().partition(is_abandoned)
 }

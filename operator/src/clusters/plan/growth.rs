@@ -6,7 +6,7 @@
 //!
 //! The only record of a growth is that one write. `validate` then takes its size as the desired one, so the other claims and those
 //! of new members follow as after a change of `spec.storage.size`. All volumes get the same size, because all members get about
-//! the same share of the data.
+//! the same share of the data. Only volumes that wait for smaller successors grow each on their own.
 //!
 //! # Invariants
 //!

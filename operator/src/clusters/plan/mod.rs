@@ -34,6 +34,7 @@ mod faults;
 mod gate;
 mod growth;
 mod membership;
+mod migrate;
 mod objects;
 mod quorum;
 mod reasons;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::changes::Action;
-use crate::clusters::model::{Member, Observed, Volume};
+use crate::clusters::model::{Member, Observed, StorageRecord, Volume};
 use crate::resources::{MemberName, last_of_names, new_members};
 
 /// Adds the actions that give a member its claim, its pod and the desired volume size.
@@ -24,9 +24,23 @@ pub(super) fn ensure_objects(observed: &Observed, member: &str, is_fresh: bool, 
         _ => {}
     }
     let wanted = annulus_crds::quantity::bytes(&observed.cluster.spec.storage.size).unwrap_or_default();
-    if actual.volume.as_ref().is_some_and(|volume| is_resized(volume, wanted)) {
+    let Some(volume) = &actual.volume else { return };
+    if is_resized(volume, wanted) {
         actions.push(Action::ResizeVolume { member: member.to_owned() });
     }
+    if needs_record(observed, volume, wanted) {
+        actions.push(Action::RecordStorage { member: member.to_owned() });
+    }
+}
+
+/// Whether a claim satisfies other values of `spec.storage` than it has recorded, or has no record yet.
+fn needs_record(observed: &Observed, volume: &Volume, wanted: u64) -> bool {
+    let cluster = &observed.cluster;
+    let is_satisfied = volume.change.is_none() && volume.requested_bytes.max(volume.capacity_bytes) >= wanted;
+    let differs = |record: &StorageRecord| {
+        record.class != cluster.spec.storage.storage_class_name || record.size != cluster.volumes.spec_size
+    };
+    !volume.is_deleting && volume.record.as_ref().is_none_or(|record| is_satisfied && differs(record))
 }
 
 /// Whether a claim should request another size. Kubernetes resizes only bound claims, and accepts a lower request only above

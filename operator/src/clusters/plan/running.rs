@@ -18,20 +18,29 @@ use super::membership::{self, Membership};
 use super::objects::{create_members, ensure_objects};
 use super::quorum::{is_reachable, is_usable};
 use super::reasons::{pod_problem, why_new_is_silent, why_terminating, why_unheard};
-use super::{rebalance, replace, replicas, roll, stranded};
+use super::{migrate, rebalance, replace, replicas, roll, stranded};
 use crate::clusters::model::{Member, Observed, Pod, Volume};
 use crate::stores::StoreView;
 
 pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
     let gone = replace::gone(observed, view);
     let mut replaced = gone.replaced.clone();
-    let moved = rebalance::next(observed, view).filter(|_| replaced.is_empty());
+    let migrated = migrate::next(observed, view).filter(|_| replaced.is_empty());
+    // A new volume comes first. While it has an obstacle, a member for another zone would have the same.
+    let may_rebalance = replaced.is_empty() && migrate::outdated(observed, view).is_none();
+    let rebalanced = rebalance::next(observed, view).filter(|_| may_rebalance);
+    let moved = migrated.clone().or(rebalanced.map(|(member, zone)| (member, Some(zone))));
     replaced.extend(moved.iter().map(|(member, _)| member.name.clone()));
     let membership = Membership::decide(observed, view, &replaced);
     let mut plan = Plan { replacing: gone.replaced.iter().cloned().collect(), ..Plan::default() };
     mark(observed, view, &mut plan.actions);
     repair(observed, &membership, &mut plan.actions);
-    create_members(observed, membership.missing, moved.as_ref().map(|(_, zone)| zone.as_str()), &mut plan.actions);
+    create_members(
+        observed,
+        membership.missing,
+        moved.as_ref().and_then(|(_, zone)| zone.as_deref()),
+        &mut plan.actions,
+    );
 
     let mut waits = Vec::new();
     let update = membership.step(observed, view);
@@ -56,12 +65,16 @@ pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
     waits.extend(gone.wait);
     waits.extend(membership.foreign.iter().map(|name| foreign(name, observed)));
     waits.extend(membership.unneeded.iter().filter_map(|name| stopping(observed, &membership, name)));
-    waits.extend(membership.silent.iter().map(|name| why_new_is_silent(observed, name)));
+    waits.extend(membership.silent.iter().map(|name| why_new_is_silent(observed, name)).map(|wait| match &migrated {
+        Some((member, _)) => migrate::with_remedy(wait, member),
+        None => wait,
+    }));
     waits.extend(resize_wait);
     waits.extend(moves(view));
     waits.extend(why_cut(observed, None));
     waits.extend(membership::staying(view).into_iter().find_map(|member| why_unhealthy(observed, view, member)));
     waits.extend(Damaged::of(observed, view).check_all("a restart of another member").err());
+    waits.extend(migrate::obstacle(observed, view).or_else(|| migrate::why_unsettled(observed, view)));
     plan.evictable = evictable(observed, view, &plan);
     plan.wait = if plan.step.is_some() { None } else { waits.into_iter().next() };
     plan

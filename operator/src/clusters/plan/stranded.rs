@@ -4,13 +4,21 @@
 
 use super::changes::Wait;
 use super::gate::Gate;
-use crate::clusters::model::{Member, Observed};
+use crate::clusters::model::{Member, Observed, VolumeChange};
 
-/// Returns whether a member that never joined must be abandoned, because it is stranded or its volume is lost. Its
+/// Returns whether a member that never joined must be abandoned, because it is stranded, or its volume is lost or outdated. Its
 /// successor gets a new name.
 pub(super) fn is_abandoned(observed: &Observed, name: &str, member: &Member) -> bool {
     member.volume.as_ref().is_some_and(|volume| volume.is_deleting || volume.is_lost)
         || is_stranded_too_long(observed, name, member)
+        || is_outdated_and_empty(observed, member)
+}
+
+/// A claim of the earlier size is not outdated while new claims get that size too.
+fn is_outdated_and_empty(observed: &Observed, member: &Member) -> bool {
+    let is_kept = |change| change == VolumeChange::Smaller && observed.cluster.volumes.kept_bytes.is_some();
+    let is_empty = member.answer.as_ref().is_some_and(|answer| answer.cluster.is_none());
+    member.volume_change().is_some_and(|change| !is_kept(change)) && (is_empty || member.has_unbound_claim())
 }
 
 /// Returns whether a member has been stranded for `spec.replacement.afterSeconds`. Such a member has no data: the

@@ -16,7 +16,7 @@ use super::description::describe;
 use super::integrity::{
     describe_damage, describe_disputes, describe_last_check, describe_lost_writes, describe_volumes, is_recent,
 };
-use super::members::{loses_volume, member_problem, resize_trouble, restarting};
+use super::members::{loses_volume, member_problem, restarting, volume_note};
 use crate::clusters::model::{Leftovers, Member, Observed};
 use crate::clusters::plan::{
     Action, Damaged, Gate, Growth, PartitionsAtRisk, Passes, Plan, growth, partitions_at_risk, uneven,
@@ -445,8 +445,7 @@ fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
         return Finding::new(kind, false, "AllWell", "all members are ready");
     };
     let has_cause = |member: &MemberStatus| {
-        !member.message.is_empty()
-            && observed.members.get(&member.name).and_then(resize_trouble) != Some(&member.message)
+        !member.message.is_empty() && observed.members.get(&member.name).and_then(volume_note) != Some(&member.message)
     };
     let explained = unhealthy.iter().find(|member| has_cause(member)).unwrap_or(first);
     let why = if has_cause(explained) {

@@ -143,13 +143,14 @@ fn message(name: &str, actual: &Member, view: Option<&StoreView>) -> String {
     match member_problem(actual).map(|(_, text)| text).or(is_refilled.then_some(VOLUME_EMPTY)) {
         Some(text) if text.contains(name) => text.to_owned(),
         Some(text) => format!("{name}: {text}"),
-        None => silence(name, actual, view).or_else(|| resize_trouble(actual).cloned()).unwrap_or_default(),
+        None => silence(name, actual, view).or_else(|| volume_note(actual).cloned()).unwrap_or_default(),
     }
 }
 
-/// A volume that does not grow is never the reason why a member is down.
-pub(super) fn resize_trouble(actual: &Member) -> Option<&String> {
-    actual.volume.as_ref()?.resize_trouble.as_ref()
+/// A volume that does not grow, or has another class, is never the reason why a member is down.
+pub(super) fn volume_note(actual: &Member) -> Option<&String> {
+    let volume = actual.volume.as_ref()?;
+    volume.resize_trouble.as_ref().or(volume.class_trouble.as_ref())
 }
 
 /// Kubernetes needs about a minute to notice a lost node. Until then, the pod is ready, and only its silence shows the loss.

@@ -14,7 +14,7 @@ use annulus_crds::{StorageClusterStatus, quantity};
 use k8s_openapi::jiff::Timestamp;
 
 use super::model::{Leftovers, Observed};
-use super::plan::{Action, Gate, Plan, Step, last_ordinal};
+use super::plan::{Action, Gate, Passes, Plan, Step, Wait, last_ordinal};
 use super::validate::Problem;
 use crate::kubernetes::sidecars;
 use crate::stores::StoreView;
@@ -136,6 +136,8 @@ fn phase(
         "Replacing"
     } else if stay != wanted || i64::from(view.replication_factor()) != i64::from(spec_factor) {
         "Scaling"
+    } else if is_migrating(observed, view, plan) {
+        "Migrating"
     } else if !view.plan.settled {
         "Moving"
     } else if rolls {
@@ -151,6 +153,13 @@ fn phase(
     } else {
         "Running"
     }
+}
+
+/// Whether members are moving to new volumes, and no obstacle or failure has another phase.
+fn is_migrating(observed: &Observed, view: &StoreView, plan: &Plan) -> bool {
+    let is_blocked = |wait: &Wait| wait.gate.passes() == Passes::WithHelp || wait.gate == Gate::MemberNotReady;
+    let mut members = view.plan.members.iter().filter_map(|member| observed.members.get(&member.name));
+    members.any(|member| member.volume_change().is_some()) && !plan.wait.as_ref().is_some_and(is_blocked)
 }
 
 /// Distinguishes a routine restart from a failure.

@@ -94,6 +94,7 @@ kind: PersistentVolumeClaim
 metadata:
   annotations:
     annulus.dev/ordinal: '2'
+    annulus.dev/spec-size: 10Gi
     annulus.dev/store: 6a0b1c2d-3e4f-4a5b-8c6d-7e8f9a0b1c2d
     argocd.argoproj.io/compare-options: IgnoreExtraneous
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
