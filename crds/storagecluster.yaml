@@ -509,6 +509,9 @@ spec:
                 required:
                 - destination
                 type: object
+              hibernate:
+                description: 'If true, the operator stops all pods and keeps their volumes. Clients can''t use the store, and its backup schedules are suspended. Set it to false to start the store again with its data. Default: false.'
+                type: boolean
               image:
                 description: 'Container image of the members. Changing it restarts the members one at a time. Upgrading the operator does not change the image of an existing store. Default: the chart value nodeImage when the store is created. Example: registry.example/annulus/node:1.2.0.'
                 maxLength: 512
@@ -1538,7 +1541,7 @@ spec:
                   - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
                   - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
                   - Restored: the store has received all keys of the backup. Only with spec.restore.
-                  - Ready: the store is available, and matches the spec or is paused. Flux and other users of kstatus read it.
+                  - Ready: the store is available, and matches the spec or is paused. It is also True for a hibernated store. Flux and other users of kstatus read it.
                   - Stalled: the store can't become ready without help. Absent otherwise.
 
                   For causes and remedies, see docs/troubleshooting.md
@@ -1821,6 +1824,7 @@ spec:
                         - Drained: it has no replicas, but stays in the store.
                         - Leaving: it is removed when its replicas have moved.
                         - Unreachable: it belongs to the store, but can't be reached.
+                        - Hibernated: it is stopped, because spec.hibernate is true.
                         - Left: it is no longer part of the store.
                       type: string
                     unheardSince:
@@ -1864,6 +1868,9 @@ spec:
                   - Invalid: a part of the spec is ignored. See the condition Progressing.
                   - Unreachable: no member reports the state of the store.
                   - Paused: spec.paused is true.
+                  - Hibernating: spec.hibernate is true, and pods are still stopping.
+                  - Hibernated: spec.hibernate is true, and all pods have stopped.
+                  - Waking: the members are starting after a hibernation.
                   - Deleting: the store is being deleted.
                 type: string
               plan:
@@ -1930,7 +1937,7 @@ spec:
                     type: integer
                   step:
                     default: ''
-                    description: 'Next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember, StopMembers or Finish. Empty while the operator waits.'
+                    description: 'Next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember, Hibernate, StopMembers or Finish. Empty while the operator waits.'
                     type: string
                 type: object
               readyReplicas:

@@ -157,6 +157,10 @@ pub struct StorageClusterSpec {
     /// the whole namespace is deleted. Default: false.
     #[serde(default)]
     pub paused: bool,
+    /// If true, the operator stops all pods and keeps their volumes. Clients can't use the store, and its backup schedules are
+    /// suspended. Set it to false to start the store again with its data. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hibernate: bool,
 }
 
 impl StorageClusterSpec {
@@ -506,6 +510,9 @@ pub struct StorageClusterStatus {
     /// - Invalid: a part of the spec is ignored. See the condition Progressing.
     /// - Unreachable: no member reports the state of the store.
     /// - Paused: spec.paused is true.
+    /// - Hibernating: spec.hibernate is true, and pods are still stopping.
+    /// - Hibernated: spec.hibernate is true, and all pods have stopped.
+    /// - Waking: the members are starting after a hibernation.
     /// - Deleting: the store is being deleted.
     pub phase: String,
     /// Number of members.
@@ -577,7 +584,8 @@ pub struct StorageClusterStatus {
     ///   StoreRefuses).
     /// - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
     /// - Restored: the store has received all keys of the backup. Only with spec.restore.
-    /// - Ready: the store is available, and matches the spec or is paused. Flux and other users of kstatus read it.
+    /// - Ready: the store is available, and matches the spec or is paused. It is also True for a hibernated store. Flux and
+    ///   other users of kstatus read it.
     /// - Stalled: the store can't become ready without help. Absent otherwise.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
@@ -619,6 +627,7 @@ pub struct MemberStatus {
     /// - Drained: it has no replicas, but stays in the store.
     /// - Leaving: it is removed when its replicas have moved.
     /// - Unreachable: it belongs to the store, but can't be reached.
+    /// - Hibernated: it is stopped, because spec.hibernate is true.
     /// - Left: it is no longer part of the store.
     pub state: String,
     /// Version of Annulus that the member runs.
@@ -677,7 +686,7 @@ pub struct DiskStatus {
 #[serde(rename_all = "camelCase", default)]
 pub struct PlanStatus {
     /// Next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember,
-    /// StopMembers or Finish. Empty while the operator waits.
+    /// Hibernate, StopMembers or Finish. Empty while the operator waits.
     pub step: String,
     /// Name of the affected member.
     pub member: String,

@@ -90,6 +90,7 @@ fn only_mutable_fields_can_be_changed() {
         ("replicationFactor", json!(1)),
         ("image", json!("annulus/node:2")),
         ("paused", json!(true)),
+        ("hibernate", json!(true)),
     ] {
         let mut new = old.clone();
         new[field] = value;

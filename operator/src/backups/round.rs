@@ -22,6 +22,7 @@ use super::store::Store;
 use super::{backup, cluster, schedule};
 use crate::context::Context;
 use crate::custom_resources::backups::awaits_restore;
+use crate::custom_resources::hibernation::{HIBERNATED, hibernates};
 use crate::kubernetes::events;
 use crate::metrics::backups::Sample;
 use crate::queue::{Key, Outcome};
@@ -36,8 +37,8 @@ const QUIET: Duration = Duration::from_secs(60);
 /// The operator uses the time of the API server if its own clock is ahead by more than this.
 const MAX_CLOCK_LEAD_S: i64 = 60;
 /// Reasons that need no event.
-const USUAL: [&str; 7] =
-    ["PodStarting", "Running", "Removing", "ClusterNotReady", "ArchiveBehind", "Scheduled", "Suspended"];
+const USUAL: [&str; 8] =
+    ["PodStarting", "Running", "Removing", "ClusterNotReady", "ArchiveBehind", "Scheduled", "Suspended", HIBERNATED];
 
 /// The time until a resource needs its next round. `None`: only after a change.
 type Again = kube::Result<Option<Duration>>;
@@ -52,6 +53,10 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     let (mut backups, mut schedules) = (caches.backups.state(), caches.schedules.state());
     backups.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
     schedules.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
+    if resource.as_deref().is_some_and(hibernates) {
+        // This changes only the copies of this round.
+        schedules.iter_mut().for_each(|schedule| Arc::make_mut(schedule).spec.suspend = true);
+    }
     let round = Round {
         requests: Requests { context, namespace },
         store: Store::with_data(name, resource.as_deref()),

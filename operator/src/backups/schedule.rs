@@ -15,6 +15,7 @@ use super::cron::Times;
 use super::outcome::{Run, State, Step, starting};
 use super::report::{self, Cause, STALLED, seconds};
 use super::{retention, verification};
+use crate::custom_resources::hibernation::HIBERNATED;
 use crate::metrics::backups::Sample;
 
 pub(super) const READY: &str = "Ready";
@@ -62,7 +63,8 @@ pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>
     record_periods(&mut status, observed.periods.as_deref());
 
     let times = Times::of(spec);
-    let suspended = spec.suspend.then(|| Cause::new("Suspended", "spec.suspend is true"));
+    let hibernated = observed.blocker.clone().filter(|cause| cause.reason == HIBERNATED);
+    let suspended = hibernated.or_else(|| spec.suspend.then(|| Cause::new("Suspended", "spec.suspend is true")));
     let blocker = suspended.or_else(|| times.as_ref().err().cloned()).or_else(|| observed.blocker.clone());
     let invalid = times.as_ref().err().cloned().or_else(|| Times::of_verification(spec)?.err());
     let times = times.ok().filter(|_| !spec.suspend);

@@ -7,6 +7,7 @@ use kube::ResourceExt;
 
 use super::report::Cause;
 use crate::custom_resources::backups::awaits_restore;
+use crate::custom_resources::hibernation::{HIBERNATED, has_not_returned, hibernates};
 use crate::security::blocker::Reason;
 
 /// The properties of a store that its Jobs need.
@@ -49,11 +50,20 @@ impl Store {
         })
     }
 
-    /// Like [`Self::of`], but rejects a store that waits for its restore.
+    /// Like [`Self::of`], but rejects a store that hibernates or waits for its restore.
     pub(crate) fn with_data(name: &str, resource: Option<&StorageCluster>) -> Result<Self, Cause> {
         let Some(resource) = resource else {
             return Err(Cause::new("ClusterMissing", format!("there is no StorageCluster {name} in this namespace")));
         };
+        if hibernates(resource) {
+            return Err(Cause::new(
+                HIBERNATED,
+                format!("the store {name} is stopped until its spec.hibernate is false"),
+            ));
+        }
+        if resource.status.as_ref().is_some_and(has_not_returned) {
+            return Err(Cause::new("ClusterNotReady", format!("the store {name} is starting after a hibernation")));
+        }
         if awaits_restore(resource) {
             return Err(Cause::new("ClusterNotReady", format!("the store {name} is not restored yet")));
         }

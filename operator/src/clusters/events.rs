@@ -12,6 +12,7 @@ use super::model::Observed;
 use super::plan::{Action, Gate, Passes, Plan};
 use super::status::{describe_damage, describe_disputes, describe_last_check, describe_lost_writes};
 use super::validate::Problem;
+use crate::custom_resources::hibernation::HIBERNATED;
 use crate::kubernetes::events::publish;
 
 /// Publishes and logs the status changes that need attention. Reduced redundancy is expected during a restart and is not
@@ -63,12 +64,13 @@ fn changes(
         // Do not report the first healthy state of a new store.
         let is_relevant = was.status == bad || is.status == bad;
         if was.status != is.status && is_relevant && !is_quiet {
-            let event = if is.status == bad { EventType::Warning } else { EventType::Normal };
+            let event =
+                if is.status == bad && is.reason != HIBERNATED { EventType::Warning } else { EventType::Normal };
             notices.push((event, is.reason, is.message));
         }
     }
-    if let Some(is) =
-        condition(now, auto_grow::CONDITION).filter(|it| !matches!(&*it.reason, "BelowThreshold" | "Paused"))
+    if let Some(is) = condition(now, auto_grow::CONDITION)
+        .filter(|it| !matches!(&*it.reason, "BelowThreshold" | "Paused" | HIBERNATED))
         && condition(before, auto_grow::CONDITION).is_none_or(|was| was.message != is.message)
     {
         let event = if is.status == "True" { EventType::Normal } else { EventType::Warning };

@@ -8,6 +8,7 @@ use annulus_crds::storage_cluster::FaultStatus;
 use annulus_crds::{StorageClusterSpec, StorageClusterStatus};
 use k8s_openapi::jiff::Timestamp;
 
+use crate::custom_resources::hibernation::has_not_returned;
 use crate::custom_resources::security_settings::Settings;
 use crate::kubernetes::sidecars::ByVersion;
 use crate::resources::Network;
@@ -61,7 +62,7 @@ pub struct Cluster {
     /// The generation of the spec.
     pub generation: i64,
     /// The effective spec: `validate` replaces impossible values with the current ones. `restore` and `final_backup`
-    /// are set only while the store has to wait for them.
+    /// are set only while the store has to wait for them, and `hibernate` only while its pods must stop.
     pub spec: StorageClusterSpec,
     /// Desired image of the members.
     pub image: String,
@@ -87,6 +88,8 @@ pub struct Cluster {
     pub last_ordinal: u64,
     /// Whether the store was bootstrapped, according to the status.
     pub was_made: bool,
+    /// Whether the store has not responded since a hibernation, according to the status.
+    pub was_hibernated: bool,
     /// Members in the previous status.
     pub known: BTreeMap<String, Known>,
 }
@@ -320,6 +323,7 @@ impl Cluster {
         self.was_made = status.cluster_id.is_some()
             || status.map_epoch.is_some()
             || status.members.iter().any(|member| !member.id.is_empty());
+        self.was_hibernated = has_not_returned(status);
         let known = status.members.iter().map(|member| {
             let since = member.unheard_since.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
             let damage = status.integrity.iter().flat_map(|integrity| &integrity.damage);
@@ -366,6 +370,16 @@ impl Observed {
     /// Returns whether the cluster must be torn down. See [`Cluster::is_ending`].
     pub fn is_ending(&self) -> bool {
         self.cluster.is_ending(&self.members)
+    }
+
+    /// Returns whether the store hibernates, and all its pods are gone.
+    pub fn is_hibernated(&self) -> bool {
+        self.cluster.spec.hibernate && self.members.values().all(|member| member.pod.is_none())
+    }
+
+    /// Returns whether a hibernation has ended, and the store has not responded yet.
+    pub fn is_waking(&self) -> bool {
+        self.cluster.was_hibernated && !self.cluster.spec.hibernate && self.was_made() && self.store_view().is_none()
     }
 
     /// Returns the store's rejections of `step` in this round.
@@ -461,6 +475,11 @@ impl Member {
     /// Returns whether the claim exists and is neither lost nor being deleted.
     pub fn has_volume(&self) -> bool {
         self.volume.as_ref().is_some_and(|volume| !volume.is_deleting && !volume.is_lost)
+    }
+
+    /// Returns whether only the running pod keeps Kubernetes from deleting the data of a member.
+    pub fn holds_deleted_claim(&self) -> bool {
+        self.has_pod() && self.volume.as_ref().is_some_and(|volume| volume.is_deleting && volume.mark.is_some())
     }
 
     /// Returns whether the claim has never had a volume, so that it can't have data.

@@ -11,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::custom_resources::hibernation::is_hibernated;
 use crate::queue::Key;
 
 /// The default of `spec.settings.checkInterval`.
@@ -104,7 +105,7 @@ fn series(key: &Key, status: &StorageClusterStatus, settings: &Settings) -> Seri
     let condition = status.conditions.iter().find(|condition| condition.type_ == CONDITION);
     let since_s = checked_s.or(condition.map(|condition| condition.last_transition_time.0.as_second()));
     let interval_s = settings.check_interval.as_deref().map_or(Some(DEFAULT_INTERVAL_SECONDS), interval_seconds);
-    if let Some((since_s, interval_s @ 1..)) = since_s.zip(interval_s) {
+    if let Some((since_s, interval_s @ 1..)) = since_s.zip(interval_s).filter(|_| !is_hibernated(status)) {
         add(Metric::Overdue, Labels::new(), since_s.saturating_add(interval_s.saturating_mul(OVERDUE_INTERVALS)));
     }
     series

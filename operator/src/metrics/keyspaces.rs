@@ -10,6 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::custom_resources::hibernation::HIBERNATED;
 use crate::queue::Key;
 
 /// The namespace is that of the resource, so that its team can get the alerts.
@@ -45,7 +46,10 @@ impl KeyspaceMetrics {
         }
         for (resource, status) in all {
             let labels = Labels { namespace: resource.namespace().unwrap_or_default(), keyspace: resource.name_any() };
-            let values = [status.bytes, status.quota_bytes, Some(i64::from(status.phase == "Ready"))];
+            // Without the series, no alert fires for a store that is stopped on purpose.
+            let is_stopped = status.conditions.iter().any(|condition| condition.reason == HIBERNATED);
+            let values =
+                [status.bytes, status.quota_bytes, (!is_stopped).then_some(i64::from(status.phase == "Ready"))];
             for (family, value) in families.into_iter().zip(values).filter_map(|(family, value)| Some((family, value?)))
             {
                 family.get_or_create(&labels).set(value);

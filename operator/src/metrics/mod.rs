@@ -19,6 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use crate::custom_resources::hibernation::HIBERNATED;
 use crate::kubernetes::requests::Requests;
 use crate::kubernetes::sidecars::{self, ByVersion};
 use crate::queue::Key;
@@ -108,7 +109,7 @@ const CONDITIONS: [&str; 11] = [
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
-const EXPECTED_UNAVAILABLE: [&str; 3] = ["NotMade", "Restoring", "Deleting"];
+const EXPECTED_UNAVAILABLE: [&str; 4] = ["NotMade", "Restoring", "Deleting", HIBERNATED];
 
 impl Default for Metrics {
     fn default() -> Self {
@@ -208,7 +209,7 @@ impl Metrics {
             let holds = status.conditions.iter().any(|it| it.type_ == name && it.status == "True");
             let labels =
                 Condition { namespace: namespace.clone(), cluster: cluster.clone(), condition: name.to_owned() };
-            // Omit the series while a store is being created, restored or deleted, so that no alert fires.
+            // Omit the series while a store is being created, restored or deleted, or hibernates, so that no alert fires.
             let is_exported =
                 !status.conditions.iter().any(|it| it.type_ == name && EXPECTED_UNAVAILABLE.contains(&&*it.reason));
             let applies = name != auto_grow::CONDITION

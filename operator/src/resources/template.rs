@@ -65,6 +65,7 @@ fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
         final_backup: _,
         deletion_protection: _,
         paused: _,
+        hibernate: _,
     } = &spec;
     let fields = json!({
         "imagePullPolicy": image_pull_policy, "resources": resources, "topology": topology,
@@ -121,7 +122,7 @@ mod tests {
     #[test]
     fn digest_ignores_fields_that_need_no_restart() {
         let before = digest(&full());
-        let changes: [fn(&mut Facts); 20] = [
+        let changes: [fn(&mut Facts); 21] = [
             |facts| facts.spec.storage.auto_grow = serde_json::from_value(json!({"maxSize": "1Ti"})).unwrap(),
             |facts| facts.spec.security.audited_prefixes = serde_json::from_value(json!({"keys": [""]})).unwrap(),
             |facts| {
@@ -150,6 +151,7 @@ mod tests {
             |facts| facts.spec.network_policy.enabled = false,
             |facts| facts.spec.deletion_protection = true,
             |facts| facts.spec.paused = true,
+            |facts| facts.spec.hibernate = true,
             |facts| facts.spec.topology.rebalance = true,
             // Only the resolved image counts.
             |facts| facts.spec.image = None,

@@ -31,6 +31,8 @@ pub enum Reason {
     InvalidSpec,
     /// The StorageCluster is paused.
     Paused,
+    /// The members are stopped on purpose.
+    Hibernated,
     /// The store does not exist yet.
     NotMade,
     /// No member returns or accepts the policy.

@@ -117,7 +117,9 @@ pub(super) async fn publish(
     let api = objects.api::<StorageCluster>(objects.namespace);
     let written = api.patch_status(objects.name, &parameters, &Patch::Merge(patch)).await?;
     let regarding = objects.resource.object_ref(&());
-    if reason.is_some_and(|reason| !reason.is_temporary()) && now.waits_for != before.waits_for {
+    if reason.is_some_and(|reason| !reason.is_temporary() && reason != Reason::Hibernated)
+        && now.waits_for != before.waits_for
+    {
         events::publish(recorder, &regarding, EventType::Warning, &now.waits_for, &now.message).await;
     }
     let describe = |it: &SecurityStatus| {

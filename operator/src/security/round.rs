@@ -25,6 +25,7 @@ use super::tokens::Tokens;
 use super::verdict::Verdict;
 use super::{authority, bundles, keyspace_rules, report, rules};
 use crate::context::Context;
+use crate::custom_resources::hibernation::hibernates;
 use crate::custom_resources::keyspaces::has_access;
 use crate::custom_resources::security_settings::{self, Settings};
 use crate::kubernetes::caches::Caches;
@@ -254,6 +255,11 @@ impl Round<'_> {
         verdicts: Option<&[Verdict]>,
     ) -> (Option<VersionedPolicy>, Option<Blocker>) {
         let (has_admin, signer) = (self.ensure_admin().await, self.signer());
+        // A member that still runs must get a revocation.
+        if at.is_empty() && hibernates(self.objects.resource) {
+            let message = "the store hibernates, and gets its settings and access rules when spec.hibernate is false";
+            return (None, Some(Reason::Hibernated.because(message)));
+        }
         let Some(store_id) = self.store_id else {
             self.blockers.extend(self.memory.members.old_images().filter(|_| self.wanted.restrict_clients()));
             return (None, Some(Reason::NotMade.because("the store is not available yet")));

@@ -204,6 +204,25 @@ async fn a_busy_keyspace_causes_few_writes_and_warns_before_it_is_full() {
 }
 
 #[tokio::test]
+async fn keyspaces_wait_for_a_hibernated_store_and_keep_valid_certificates() {
+    let mut scene = Scene::for_teams().await;
+    scene.add_keyspace(TEAM, "db", json!({}));
+    scene.ready("db").await;
+    let first = scene.files_of("db");
+    scene.hibernate().await;
+    scene.add_keyspace(TEAM, "new", json!({}));
+    for name in ["db", "new"] {
+        scene.until_keyspace(TEAM, name, "Pending Hibernated").await;
+    }
+    assert!(!scene.metrics.encode().contains("annulus_operator_keyspace_ready{"));
+    scene.skip(61 * 86_400).await;
+    assert!(scene.files_of("db").certificate().not_after_s > first.certificate().not_after_s);
+    scene.change(json!({"hibernate": false}));
+    scene.ready("db").await;
+    scene.ready("new").await;
+}
+
+#[tokio::test]
 async fn a_foreign_secret_is_not_changed() {
     let mut scene = Scene::for_teams().await;
     put_secret(&scene.cluster, &json!({"name": "db-etcd"}), &[("password", "mine")]);

@@ -59,6 +59,12 @@ async fn the_recorded_cases_are_current() {
     scene.change(json!({"paused": true}));
     scene.skip(0).await;
     cases += &case("paused", "Current", &json!(scene.resource()));
+    scene.change(json!({"paused": false}));
+    scene.hibernate().await;
+    cases += &case("hibernated", "Current", &json!(scene.resource()));
+    scene.change(json!({"hibernate": false}));
+    scene.until_phase("Waking").await;
+    cases += &case("waking", "InProgress", &json!(scene.resource()));
 
     let mut scene = with_schedule(json!({"immediate": false})).await;
     for (name, changes, expected) in [

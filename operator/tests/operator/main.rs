@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!  planner ────▶ world ──▶ nodes ─▶ store   single plans, each checked by plan_safety, with faults
+//!  sequences ──▶ world                  the same, for random sequences of changes and faults
 //!  reconciler ─▶ scene ──▶ nodes ─▶ store   whole rounds against a simulated API server, with a crash after every write
 //!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
 //!  damage ─────▶ scene                  the same, while members report damaged replicas
 //!  faults ─────▶ scene                  the same, while disks hang, members are slow and links are down
 //!  growth ─────▶ scene                  the same, while the disks of members fill
 //!  migration ──▶ scene                  the same, while the class or the size of the volumes changes
+//!  hibernation ▶ scene                  all rounds, while the members are stopped on purpose
 //!  requests ───▶ scene                  the default requests of pods
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
@@ -30,6 +32,7 @@ mod certificates;
 mod damage;
 mod faults;
 mod growth;
+mod hibernation;
 mod injecting;
 mod keyspaces;
 mod kstatus;
@@ -47,6 +50,7 @@ mod released_secrets;
 mod requests;
 mod restoring;
 mod scene;
+mod sequences;
 mod settings;
 mod share;
 mod store;

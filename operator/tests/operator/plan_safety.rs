@@ -107,6 +107,13 @@ impl Safety {
                 assert!(deleting);
                 pods.iter().for_each(|stop| assert_has_pod(observed, &stop.member, &stop.uid));
             }
+            Step::Hibernate { pods } => {
+                assert!(observed.cluster.spec.hibernate);
+                for stop in pods {
+                    assert_has_pod(observed, &stop.member, &stop.uid);
+                    assert!(!stop.at_once && !observed.members[&stop.member].holds_deleted_claim(), "{stop:?}");
+                }
+            }
             Step::Finish => assert!(deleting && self.cluster.list_json("pods", Some(NAMESPACE)).is_empty()),
         }
     }

@@ -162,6 +162,9 @@ async fn members(
     cluster: &Cluster,
     store: &Members<'_>,
 ) -> (BTreeMap<String, MemberCheck>, Findings, Vec<Fault>, Vec<String>) {
+    if cluster.is_hibernated() {
+        return (BTreeMap::new(), Findings(Vec::new()), Vec::new(), Vec::new());
+    }
     let (pods, mut unchecked) = match pods(server, cluster).await {
         Ok(pods) => (Some(pods), Vec::new()),
         Err(error) => (None, vec![format!("pods of the members: {error}")]),

@@ -99,6 +99,12 @@ impl Cluster {
         self.last_checked.is_some_and(|checked| now.duration_since(checked) > STATUS_LIFETIME)
     }
 
+    /// Whether the operator has stopped the members on purpose, or is stopping them.
+    pub(crate) fn is_hibernated(&self) -> bool {
+        let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
+        conditions.any(|condition| condition.type_ == "Available" && condition.reason == "Hibernated")
+    }
+
     /// The members that the operator knows.
     pub(crate) fn members(&self) -> &[MemberStatus] {
         self.status.as_ref().map_or(&[], |status| &status.members)

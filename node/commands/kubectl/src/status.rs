@@ -142,9 +142,13 @@ fn write(view: &View, format: Format) -> Result<(), Failure> {
 }
 
 /// Fails if the store is not available: according to the checks where the status is wrong, else according to the operator.
+/// A hibernation is no failure.
 fn availability(View { cluster, checks }: &View) -> Result<(), Failure> {
     let unavailable =
         |reason: &str| Err(Failure::Unavailable(format!("the store is not available: {reason}")).see("Available"));
+    if cluster.is_hibernated() {
+        return Ok(());
+    }
     if let Some(problem) = &checks.blocked_writes {
         return Err(Failure::Unavailable(problem.clone()).see(troubleshooting::FAULTS));
     }
@@ -342,6 +346,7 @@ fn notes(cluster: &Cluster, status: &StorageClusterStatus) -> Vec<String> {
 /// Describes a condition if it indicates a problem. Moving replicas are covered by [`ring`].
 fn describe_problem(condition: &Condition) -> Option<String> {
     let words = match (condition.type_.as_str(), condition.status.as_str()) {
+        ("Available", "False") if condition.reason == "Hibernated" => "hibernated",
         ("Available", "False") => "not available",
         ("Available", "Unknown") => "availability unknown",
         ("Degraded", "True") => "degraded",
@@ -603,6 +608,16 @@ mod tests {
         );
         assert_eq!(next(Some(&plan("", "", "it failed"))), ["next: it failed"]);
         assert_eq!(next(Some(&PlanStatus { moves_left: 3, ..PlanStatus::default() })), ["next: nothing to do"]);
+    }
+
+    #[test]
+    fn a_hibernation_is_shown_and_is_no_failure() {
+        let cluster = cluster("demo", |object| {
+            object["status"] = healthy();
+            object["status"]["conditions"] = json!([condition("Available", "False", "Hibernated", "it is stopped")]);
+        });
+        assert!(shown(&cluster).contains(&"hibernated: it is stopped".to_owned()));
+        assert!(availability(&View { cluster, checks: Checks::default() }).is_ok());
     }
 
     #[test]

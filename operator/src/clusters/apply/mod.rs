@@ -383,7 +383,7 @@ impl Cluster<'_> {
                 self.delete_pod(member, uid, false).await
             }
             Step::DiscardPod { member, uid, at_once } => self.delete_pod(member, uid, *at_once).await,
-            Step::StopPods { pods } => {
+            Step::StopPods { pods } | Step::Hibernate { pods } => {
                 for Stop { member, uid, at_once } in pods {
                     self.delete_pod(member, uid, *at_once).await?;
                 }

@@ -32,6 +32,7 @@ use super::plan::is_reachable;
 use super::validate::{self, Problem};
 use crate::context::Defaults;
 use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
+use crate::custom_resources::hibernation::hibernates;
 use crate::custom_resources::security_settings;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::sidecars;
@@ -84,7 +85,10 @@ pub async fn observe(
     let kubernetes::Found { mut members, taken, strays } =
         kubernetes::members(&cluster, caches, &pods, &volumes, defaults.now_s());
     cluster.image = image(&cluster, resource, defaults, &members, &pods, &volumes);
-    let store = if cluster.is_ending(&members) {
+    // Stopping the pod of a deleted claim would lose its data, so that member is replaced first.
+    cluster.spec.hibernate =
+        hibernates(resource) && !cluster.is_ending(&members) && !members.values().any(Member::holds_deleted_claim);
+    let store = if cluster.is_ending(&members) || cluster.spec.hibernate {
         // The members are stopped in any case, and querying a dead store would only add a delay.
         Store::None
     } else {
@@ -190,6 +194,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         deleting: resource.metadata.deletion_timestamp.is_some(),
         last_ordinal: 0,
         was_made: false,
+        was_hibernated: false,
         known: BTreeMap::new(),
     };
     cluster.remember(&resource.status.clone().unwrap_or_default());

@@ -78,7 +78,7 @@ pub(super) fn check_room(cluster: &mut Cluster, members: &mut BTreeMap<String, M
     if needed_bytes < bytes {
         return;
     }
-    // The message has no more digits than it needs, because each change of the status starts a round.
+    // The size in the message is rounded up, because each change of the status starts a round.
     let unit = (needed_bytes.next_power_of_two() / 32).max(1 << 20);
     cluster.volumes.kept_bytes = kept_bytes;
     cluster.volumes.shortage = Some(format!(

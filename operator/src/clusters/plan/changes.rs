@@ -133,11 +133,13 @@ pub enum Step {
         /// Pods that still need a delete request.
         pods: Vec<Stop>,
     },
+    /// Delete all pods at the same time, because of `spec.hibernate`.
+    Hibernate { pods: Vec<Stop> },
     /// Remove the finalizer.
     Finish,
 }
 
-/// A pod to delete during teardown.
+/// A pod to delete during a teardown or a hibernation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stop {
     pub member: String,
@@ -163,6 +165,7 @@ impl Step {
             Self::Roll { .. } => "RollMember",
             Self::DiscardPod { .. } | Self::DiscardVolume { .. } => "DiscardMember",
             Self::StopPods { .. } => "StopMembers",
+            Self::Hibernate { .. } => "Hibernate",
             Self::Finish => "Finish",
         }
     }
@@ -179,6 +182,7 @@ impl Step {
             | Self::SetMembers { .. }
             | Self::SetReplicationFactor { .. }
             | Self::StopPods { .. }
+            | Self::Hibernate { .. }
             | Self::Finish => None,
         }
     }

@@ -169,6 +169,7 @@ fn why_unreachable(observed: &Observed, members: &[(&String, &Member)]) -> Wait 
     let wait = match !was_known && observed.cluster.continues_earlier_store() {
         true if has_majority => attaching(members).or_else(|| starting(observed, members)),
         true => None,
+        false if observed.is_waking() && gone.is_empty() => attaching(members).or_else(|| starting(observed, members)),
         false => starting(observed, members),
     };
     if let Some(wait) = wait {
@@ -190,7 +191,7 @@ fn why_unreachable(observed: &Observed, members: &[(&String, &Member)]) -> Wait 
     )
 }
 
-/// Reports normal startup while the pods for adopted volumes are being created.
+/// Reports normal startup while the pods for adopted or hibernated volumes are being created.
 fn attaching(members: &[(&String, &Member)]) -> Option<Wait> {
     let has_not_run =
         |member: &Member| member.pod.as_ref().is_none_or(|pod| pod.started_s.is_none() && !pod.node_is_down);

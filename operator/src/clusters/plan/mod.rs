@@ -3,6 +3,7 @@
 //! ```text
 //!              deleted  ─▶ teardown     pods, then volumes, then the finalizer
 //!  Observed ─▶ paused   ─▶ nothing
+//!              stopped  ─▶ hibernate    all pods, but no volume
 //!              volumes  ─▶ adopt        identify the store of an earlier resource
 //!              no store ─▶ create       volumes and pods, then one bootstrap
 //!              a store  ─▶ running      repair pods ─▶ members and replicas ─▶ drains ─▶ cleanup ─▶ rollout
@@ -16,7 +17,7 @@
 //!
 //! - The planner never reads the cluster, a clock or the store.
 //! - A settled cluster has an empty plan.
-//! - A step deletes at most one pod or claim, unless the whole cluster is being deleted.
+//! - A step deletes at most one pod or claim, unless the whole cluster is being deleted or hibernates.
 //! - No volume is deleted while its member is in the map of a running store, or has a pod.
 //! - While a replica is damaged, no step restarts, drains or removes a running member with an undamaged replica of that partition.
 //! - No member is replaced for being slow, or for a link that is down.
@@ -33,6 +34,7 @@ mod damage;
 mod faults;
 mod gate;
 mod growth;
+mod hibernate;
 mod membership;
 mod migrate;
 mod objects;
@@ -72,7 +74,8 @@ pub fn plan(observed: &Observed) -> Plan {
         };
         return Plan::waiting(Wait::new(Gate::Paused, None, message));
     }
-    let mut plan = adopt::plan(observed).unwrap_or_else(|| match observed.store_view() {
+    let hibernation = cluster.spec.hibernate.then(|| hibernate::plan(observed));
+    let mut plan = hibernation.or_else(|| adopt::plan(observed)).unwrap_or_else(|| match observed.store_view() {
         Some(view) => running::plan(observed, view),
         None => create::plan(observed),
     });

@@ -22,6 +22,7 @@ use crate::clusters::plan::{
     Action, Damaged, Gate, Growth, PartitionsAtRisk, Passes, Plan, growth, partitions_at_risk, uneven,
 };
 use crate::clusters::validate::Problem;
+use crate::custom_resources::hibernation::{HIBERNATED, WAKING};
 use crate::security::blocker::Reason;
 use crate::stores::StoreView;
 
@@ -44,6 +45,7 @@ impl Finding {
 }
 
 const NO_REPORT: &str = "no member reports the state of the store";
+const STOPPED: &str = "spec.hibernate is true, so the members are stopped; they start with their data when it is false";
 
 pub(super) fn conditions(
     observed: &Observed,
@@ -68,7 +70,7 @@ pub(super) fn conditions(
         security_ready(observed, before),
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
-    let (ready, stalled) = (ready(&findings[0], status), stalled(&findings[0], plan, problems, before));
+    let (ready, stalled) = (ready(observed, &findings[0], status), stalled(&findings[0], plan, problems, before));
     let findings = findings
         .into_iter()
         .chain(volumes_can_grow(observed, plan, failure))
@@ -79,9 +81,10 @@ pub(super) fn conditions(
 }
 
 /// The summary for kstatus, the library with which Flux and other tools judge a resource.
-fn ready(available: &Finding, status: &StorageClusterStatus) -> Finding {
+fn ready(observed: &Observed, available: &Finding, status: &StorageClusterStatus) -> Finding {
     let kind = "Ready";
     match &*status.phase {
+        _ if observed.is_hibernated() => Finding::new(kind, true, HIBERNATED, STOPPED),
         _ if available.holds != Some(true) => Finding::new(kind, false, "NotAvailable", &available.message),
         "Running" | "Paused" => {
             Finding::new(kind, true, "Settled", "the store serves, and the operator changes nothing")
@@ -172,6 +175,10 @@ pub(super) fn lacks_rules(observed: &Observed, before: &StorageClusterStatus) ->
 fn available(observed: &Observed, view: Option<&StoreView>, lost: usize, before: &StorageClusterStatus) -> Finding {
     let (holds, reason, message) = match view {
         None if observed.is_ending() => (false, "Deleting", "the StorageCluster is being deleted".to_owned()),
+        None if observed.cluster.spec.hibernate => (false, HIBERNATED, STOPPED.to_owned()),
+        None if observed.is_waking() => {
+            (false, WAKING, "the members are starting after a hibernation; see status.plan".to_owned())
+        }
         None if observed.cluster.leftovers != Leftovers::None => {
             (false, "VolumesFound", "an earlier StorageCluster of this name left volumes; see status.plan".to_owned())
         }
@@ -337,6 +344,7 @@ fn volumes_can_grow(observed: &Observed, plan: &Plan, failure: Option<&str>) -> 
         _ if spec.paused => {
             (false, "Paused", "spec.paused is true; the volumes grow again when it is false".to_owned())
         }
+        _ if spec.hibernate => (false, HIBERNATED, STOPPED.to_owned()),
         (_, Some(failure)) => (false, "ResizeStuck", failure.to_owned()),
         (Growth::Stuck(cause), _) => (false, "ResizeStuck", cause),
         (Growth::Idle, _) => {
@@ -415,6 +423,9 @@ fn progressing(plan: &Plan, problems: &[Problem], failure: Option<&str>) -> Find
 
 fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
     let kind = "Degraded";
+    if observed.cluster.spec.hibernate {
+        return Finding::new(kind, false, HIBERNATED, STOPPED);
+    }
     let keeps_volume = |member: &MemberStatus| !observed.members.get(&member.name).is_some_and(loses_volume);
     let is_healthy = |member: &&MemberStatus| {
         member.state == "Left" || (member.ready && member.state != "Unreachable" && keeps_volume(member))

@@ -16,6 +16,9 @@ pub fn describe(step: &Step) -> String {
         Step::DiscardPod { member, .. } => format!("deleting the pod of {member}, which is not a member"),
         Step::DiscardVolume { member, .. } => format!("deleting the volume of {member}, which is not a member"),
         Step::StopPods { pods } => format!("stopping {} pods, because the StorageCluster is being deleted", pods.len()),
+        Step::Hibernate { pods } => {
+            format!("stopping {} pods, because spec.hibernate is true; the volumes stay", pods.len())
+        }
         Step::Finish => "finished deleting the StorageCluster; only retained volumes remain".to_owned(),
     }
 }

@@ -50,7 +50,10 @@ fn member(
     let silent_since = || known.and_then(|known| known.unheard_since.clone());
     let was_member =
         known.is_some_and(|known| !known.id.is_empty()) || actual.volume.as_ref().is_some_and(|it| it.mark.is_some());
+    let hibernates = observed.cluster.spec.hibernate;
     let unheard = match in_map {
+        // The time until a replacement starts again when the store returns.
+        _ if hibernates => Some(false),
         Some(member) => Some(is_missing(member, actual)),
         // The store does not track members that have not joined.
         None if !was_member => Some(actual.is_stranded()),
@@ -74,7 +77,11 @@ fn member(
             .or_else(|| pod.and_then(|pod| pod.zone.clone()))
             .unwrap_or_default(),
         node: pod.and_then(|pod| pod.node.clone()).unwrap_or_default(),
-        state: state(in_map, actual, view.is_some(), known).to_owned(),
+        state: match state(in_map, actual, view.is_some(), known) {
+            state if hibernates && state != "Left" => "Hibernated",
+            state => state,
+        }
+        .to_owned(),
         version: actual
             .answer
             .as_ref()

@@ -117,6 +117,12 @@ fn phase(
     if failure.is_some() {
         return "Failing";
     }
+    if observed.cluster.spec.hibernate {
+        return if observed.is_hibernated() { "Hibernated" } else { "Hibernating" };
+    }
+    if observed.is_waking() {
+        return "Waking";
+    }
     if observed.cluster.leftovers != Leftovers::None {
         return "Waiting";
     }
