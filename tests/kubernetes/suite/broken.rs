@@ -33,7 +33,7 @@ async fn missing_dependencies_are_reported_until_they_are_fixed() {
 
     image.change(&json!({"image": IMAGE})).await;
     unschedulable.change(&json!({"podTemplate": {"nodeSelector": {NOWHERE: null}}})).await;
-    create_class(&scenario).await;
+    create_class(&scenario, MISSING_CLASS).await;
     for cluster in [&image, &unschedulable, &class] {
         cluster.until_settled(1, WAIT_LIMIT).await;
         cluster.delete().await;
@@ -61,8 +61,8 @@ async fn until_reported(cluster: &Cluster<'_>, reason: &str, parts: &[&str]) {
     assert_eq!(condition(&resource, "Available").0, "False");
 }
 
-/// Creates the missing storage class as a copy of the default class.
-async fn create_class(scenario: &Scenario) {
+/// Creates a storage class as a copy of the default class.
+pub(crate) async fn create_class(scenario: &Scenario, name: &str) {
     let classes = scenario.kubernetes.get("/apis/storage.k8s.io/v1/storageclasses").await.expect("classes are listed");
     let is_default = |class: &&Value| {
         let name = "/metadata/annotations/storageclass.kubernetes.io~1is-default-class";
@@ -70,7 +70,7 @@ async fn create_class(scenario: &Scenario) {
     };
     let mut class = classes["items"].as_array().and_then(|all| all.iter().find(is_default)).cloned();
     let class = class.as_mut().expect("the cluster has a default storage class");
-    class["metadata"] = json!({"name": MISSING_CLASS});
+    class["metadata"] = json!({"name": name});
     (class["apiVersion"], class["kind"]) = (json!("storage.k8s.io/v1"), json!("StorageClass"));
     scenario.create(class).await;
 }

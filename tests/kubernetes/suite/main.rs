@@ -18,6 +18,7 @@
 //! - [`recovery`]: two of three volumes are lost.
 //! - [`zones`]: members return to a zone that was unavailable.
 //! - [`volumes`]: a volume grows automatically.
+//! - [`migration`]: a store moves to smaller volumes of another class under load, and then hibernates.
 //! - [`deletion`]: volume retention.
 //! - [`backups`]: a schedule, a final backup, a restore with five members, a backup to a volume, and reads of backups.
 //! - [`sidecars`]: applications whose locks are released when their pods end.
@@ -71,6 +72,7 @@ mod kubernetes;
 mod life;
 mod load;
 mod metrics;
+mod migration;
 mod nodes;
 mod operators;
 mod partial_faults;

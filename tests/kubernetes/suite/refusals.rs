@@ -57,7 +57,6 @@ async fn invalid_changes(scenario: &Scenario) {
         (json!({"replicas": 2}), "replicas is below replicationFactor"),
         (json!({"replicationFactor": 5}), "replicas is below replicationFactor"),
         (json!({"partitions": 32}), "partitions can't be changed"),
-        (json!({"storage": {"storageClassName": "another"}}), "storage.storageClassName can't be changed"),
     ];
     for (change, reason) in rejected {
         let error = fixed.try_change(change).await.err().map(|failed| failed.text);
@@ -67,19 +66,19 @@ async fn invalid_changes(scenario: &Scenario) {
     let args = ["scale", "storagecluster/fixed", "--replicas=1", "--namespace", &scenario.namespace];
     let error = scenario.kubernetes.rejected(&args, "").await;
     assert!(error.contains("replicas is below replicationFactor"), "{error}");
-    fixed.change(&json!({"storage": {"size": "1Gi"}})).await;
+    fixed.change(&json!({"storage": {"size": "1Gi", "storageClassName": "another"}})).await;
     fixed.delete().await;
 }
 
-/// A size that was too large can be reduced, but not below that of the volume.
+/// A size that was too large can be reduced, but not below the minimum.
 async fn sizes(scenario: &Scenario) {
     let sized = scenario.cluster("sized");
     sized.create(1, &json!({})).await;
     let resource = sized.until_settled(1, WAIT_LIMIT).await;
     // Paused, so that no volume grows.
     sized.change(&json!({"paused": true, "storage": {"size": "1Ti"}})).await;
-    let rejected = sized.try_change(&json!({"storage": {"size": "64Mi"}})).await.expect_err("volumes can't shrink");
-    assert!(rejected.text.contains("storage.size can't shrink below status.volumeSize"), "{rejected}");
+    let rejected = sized.try_change(&json!({"storage": {"size": "63Mi"}})).await.expect_err("the size is too small");
+    assert!(rejected.text.contains("storage.size must be at least 64Mi"), "{rejected}");
     sized.change(&json!({"paused": false, "storage": {"size": resource["status"]["volumeSize"]}})).await;
     sized.until_settled(1, WAIT_LIMIT).await;
 }
