@@ -81,6 +81,8 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         | Route::AdminRestore
         | Route::AdminRestoreKeys
         | Route::AdminRestoreFinish
+        | Route::AdminRole
+        | Route::AdminRoleRecords
         | Route::AdminRecovery
         | Route::AdminRecoveryStep => one(path, Value::Null),
         Route::Kept | Route::Unknown => unreachable!("members do not serve these"),

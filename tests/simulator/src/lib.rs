@@ -68,6 +68,7 @@ pub mod seeds;
 mod sensors;
 mod serving;
 pub mod slow;
+pub mod standby;
 pub mod suite;
 pub mod trace;
 pub mod txns;

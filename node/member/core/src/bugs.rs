@@ -194,10 +194,22 @@ pub enum Bug {
     MergeLosesDelete,
     /// A get does not search the oldest sorted run of a table.
     RunSkipped,
+    /// A standby writes the delayed records of an earlier run into its next point.
+    StandbyAcceptsEarlierRun,
+    /// After a crash, a standby takes back a point that another partition has committed.
+    StandbyUndoesCommittedPoint,
+    /// A standby keeps the records of a point that it takes back.
+    PromotionKeepsPartOfPoint,
+    /// A promoted standby does not raise its versions above those that the old primary can have issued.
+    PromotionReusesVersions,
+    /// A closed partition applies the writes that its leader had accepted before.
+    ClosedStoreAppliesWrites,
+    /// A closed partition keeps its waiters, and grants them a lock when a lease ends.
+    ClosedStoreGrantsLocks,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 74] = [
+pub const ALL: [(&str, Bug); 80] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -272,6 +284,12 @@ pub const ALL: [(&str, Bug); 74] = [
     ("clients-share-one-queue", Bug::ClientsShareOneQueue),
     ("merge-loses-delete", Bug::MergeLosesDelete),
     ("run-skipped", Bug::RunSkipped),
+    ("standby-accepts-earlier-run", Bug::StandbyAcceptsEarlierRun),
+    ("standby-undoes-committed-point", Bug::StandbyUndoesCommittedPoint),
+    ("promotion-keeps-part-of-point", Bug::PromotionKeepsPartOfPoint),
+    ("promotion-reuses-versions", Bug::PromotionReusesVersions),
+    ("closed-store-applies-writes", Bug::ClosedStoreAppliesWrites),
+    ("closed-store-grants-locks", Bug::ClosedStoreGrantsLocks),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -5,7 +5,7 @@
 //!                   └─ partition ─┘
 //!  below partition: changes (for watches), state and fetch (records); below replica: health (slow members); below lane: shares
 //!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment,
-//!  keyspace_watch, listing, routing (the target and the retries of a request), flow (admission and checkpoints of a lane), membership
+//!  standby, keyspace_watch, listing, routing (the target and the retries of a request), flow (admission and checkpoints of a lane), membership
 //! ```
 //!
 //! Everything here is synchronous and pure: time and bytes are arguments, and results are values. Nothing here opens a file or a socket,
@@ -46,6 +46,7 @@ pub mod request;
 pub mod ring;
 pub mod routing;
 pub mod shares;
+pub mod standby;
 pub mod state;
 pub mod time;
 pub mod txn;

@@ -37,6 +37,7 @@ pub mod plan;
 pub mod problem;
 pub mod recovery;
 pub mod ring;
+pub mod role;
 pub mod route;
 pub mod sidecar;
 pub mod text;

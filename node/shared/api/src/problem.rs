@@ -136,6 +136,8 @@ kinds! {
     StoreNotEmpty "store-not-empty" 409 "The store contains keys";
     /// Another restore is unfinished, or this one was cancelled.
     RestoreConflict "restore-conflict" 409 "The request does not match the restore of the store";
+    /// The role of the store does not allow the step, or another command has taken over.
+    RoleConflict "role-conflict" 409 "The request does not match the role of the store";
     /// The moment has expired, was ended, or never existed.
     MomentEnded "moment-ended" 410 "The moment has ended";
     /// The key does not satisfy `If-Match` or `If-None-Match`.
@@ -202,6 +204,10 @@ kinds! {
     NotBootstrapped "not-bootstrapped" 503 "The store is not bootstrapped";
     /// A restore is unfinished, or the store waits for one.
     Restoring "restoring" 503 "The store is being restored";
+    /// The store follows another one, and serves only stale reads.
+    Standby "standby" 503 "The store is a standby";
+    /// The store has stopped its writes for a switchover, or its standby was promoted.
+    NotPrimary "not-primary" 503 "The store is no longer the primary";
     /// The member is not ready.
     NotReady "not-ready" 503 "The server is not ready";
     /// The connection limit is reached.

@@ -389,6 +389,16 @@ routes! {
         name: "admin_restore_finish", path: "/admin/v1/restore/finish", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("POST", Right::Admin)] },
     }
+    /// Whether the store is a primary or a standby, and the steps that change that.
+    AdminRole {
+        name: "admin_role", path: "/admin/v1/role", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin), operation("POST", Right::Admin)] },
+    }
+    /// The records of a standby, and the locks of a switchover.
+    AdminRoleRecords {
+        name: "admin_role_records", path: "/admin/v1/role/records", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("PUT", Right::Admin), operation("POST", Right::Admin)] },
+    }
     /// The newest complete backup.
     AdminLastBackup {
         name: "admin_last_backup", path: "/admin/v1/last-backup", ports: ADMIN, relay: Relay::None,

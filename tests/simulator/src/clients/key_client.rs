@@ -385,7 +385,7 @@ impl Client {
                 return Err(RunError::BadResponse("a key-value client received a transaction response"));
             }
             Reply::Watch(_) => return Err(RunError::BadResponse("a key-value client received a watch response")),
-            Reply::Moment(_) | Reply::Restore(_) | Reply::Check(_) | Reply::Keyspace(_) => {
+            Reply::Moment(_) | Reply::Restore(_) | Reply::Check(_) | Reply::Keyspace(_) | Reply::Standby(_) => {
                 return Err(RunError::BadResponse("a key-value client received a backup response"));
             }
             Reply::Usage(_) | Reply::Slow(..) => {

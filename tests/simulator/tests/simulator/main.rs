@@ -10,6 +10,7 @@ mod growth;
 mod keyspace_model;
 mod old_volume;
 mod planted_bugs;
+mod standby;
 
 use annulus_core::bugs;
 use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};

@@ -66,6 +66,8 @@ pub enum Error {
     InvalidName(String),
     #[error("other requests use the memory")]
     NoMemory,
+    #[error("the request timed out before all partitions were read; nothing was changed")]
+    TimedOut,
     #[error("the request timed out before all allowed prefixes were read; use a longer prefix")]
     PrefixesTimedOut,
     #[error(

@@ -26,7 +26,7 @@
 //! | 13 | fourth rules of partitions: a full keyspace accepts puts that don't enlarge it |
 //! | 14 | imports of keyspaces; rules for keyspaces that clients select by name; disks in reports, and [exchanges of replicas](super::balance) |
 //! | 15 | requests for [usage](crate::partition::usage); the [phases](crate::phases) of slow requests in replies; limits and audited prefixes in the policy |
-//! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file; the clients of forwarded requests; sorted runs in the redb file; fifth rules of partitions, entries with several writes, and the reads for quiet watches and for etcd's snapshots; passwords and prefixes of keyspaces in the policy; raised limits on the requests of keyspaces, and frames for them |
+//! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file; the clients of forwarded requests; sorted runs in the redb file; fifth rules of partitions, entries with several writes, and the reads for quiet watches and for etcd's snapshots; passwords and prefixes of keyspaces in the policy; raised limits on the requests of keyspaces, and frames for them; [standbys](crate::standby) |
 
 pub use super::codec::SUPPORTED;
 

@@ -7,7 +7,7 @@ use crate::group::Configure;
 use crate::partition::codec::WriteWith;
 use crate::partition::command::Write;
 use crate::partition::fence::Fence;
-use crate::partition::{check, keyspace, lock, moment, restore, txn};
+use crate::partition::{check, keyspace, lock, moment, restore, standby, txn};
 
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +75,8 @@ pub enum Command {
     WithSteps(Box<Command>, Vec<txn::FinishStep>),
     /// Apply independent writes of different keys, in this order. Requires format level 16.
     Writes(Vec<Write>),
+    /// Change the role of the partition, or load a point of a standby. Requires format level 16.
+    Standby(standby::Command),
 }
 
 impl Command {
@@ -112,6 +114,9 @@ impl Command {
     pub(crate) fn can_read_many_pages(&self) -> bool {
         match self {
             Self::Keyspace(_, command) => command.reads_ranges() || matches!(command, keyspace::Command::Revoke(_)),
+            Self::Standby(standby::Command { action, .. }) => {
+                matches!(action, standby::Action::Close(_) | standby::Action::Enter | standby::Action::Undo(_))
+            }
             _ => matches!(
                 self,
                 Self::Expire | Self::Check(check::Command::Count) | Self::Restore(restore::Command::Cancel)
@@ -137,6 +142,7 @@ impl Command {
             Self::WithSteps(command, _) => command.payload_bytes(),
             Self::Keyspace(name, keyspace::Command::Txn(txn)) => name.bytes().len() + txn.bytes(),
             Self::Keyspace(_, command) => command.added_bytes().unwrap_or_default(),
+            Self::Standby(command) => command.action.added_bytes().unwrap_or_default(),
             _ => 0,
         }
     }
@@ -150,6 +156,20 @@ impl Command {
             Self::Writes(writes) => 64 * writes.len(),
             _ => 64,
         }
+    }
+
+    /// Whether only a primary applies the command.
+    pub(super) fn needs_primary(&self) -> bool {
+        use lock::Command::{Acquire, Release, Renew};
+        matches!(
+            self,
+            Self::Write(_)
+                | Self::Writes(_)
+                | Self::Lock(Acquire(_) | Renew { .. } | Release { .. })
+                | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_))
+                | Self::Keyspace(..)
+                | Self::Restore(_)
+        )
     }
 
     /// Whether a partition rejects the command during a restore.
@@ -186,6 +206,7 @@ encodings! {
         WITH_STEPS => WithSteps(command: Box<BeforeSteps>, steps: Vec<txn::FinishStep>),
         12 => Keyspace(name: keyspace::Name, command: keyspace::Command),
         13 => Writes(writes: Vec<WriteWith<Option<Fence>>>),
+        14 => Standby(command: standby::Command),
     }
 }
 

@@ -22,6 +22,7 @@
 //! | `keyspace` | `Directory` | has the data model of etcd | `Moments`, `Restore` |
 //! | `moment` | `Moments` | keeps earlier states readable | |
 //! | `restore` | `Restore` | loads a backup | `Keys` |
+//! | `standby` | `Standby` | closes the partition, or follows an archive | `Keys`, `Directory`, `Locks`, `Moments`, `Restore` |
 //! | `check` | `Checks` | keeps the tallies with which replicas are compared | |
 //! | `usage` | `Counters`, in `Keys` | counts the keys under prefixes | |
 //!
@@ -61,6 +62,7 @@ mod outcomes;
 mod record;
 pub mod restore;
 mod scratch;
+pub mod standby;
 mod table;
 mod tallies;
 pub mod txn;

@@ -24,9 +24,11 @@
 //! 0x10 deadline_ms:u64be sequence:u32be  batch of outcomes of transactions  see `outcomes::batch`
 //! 0x11, 0x12                         keyspaces    see `keyspace::record`
 //! 0x13 deadline_ms:u64be sequence:u32be  batch of outcomes of writes        see `outcomes::batch`
+//! 0x14                               role         see `standby::codec`
 //! ```
 
 use annulus_types::key::after_prefix;
+use annulus_types::record::Content;
 use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -55,6 +57,7 @@ pub(super) const MOMENT_CONTENT: u8 = 14;
 pub(super) const RESTORE: u8 = 15;
 pub(super) const TXN_OUTCOMES: u8 = 16;
 pub(super) const WRITE_OUTCOMES: u8 = 19;
+pub(super) const ROLE: u8 = 20;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;
@@ -257,6 +260,10 @@ impl Value {
         let deadline_ms = reader.option(Reader::u64)?;
         let value = reader.raw(reader.remaining())?;
         Ok(Self { item: Item { version, value, ttl_ms: None }, deadline_ms })
+    }
+
+    pub(super) fn into_content(self) -> Content {
+        Content { version: self.item.version, deadline_ms: self.deadline_ms, value: self.item.value }
     }
 
     /// The item with its remaining time at this clock.

@@ -215,6 +215,7 @@ impl Replica {
             Applied::Check(applied) => self.checks.entry_applied(cx, node, records, applied)?,
             Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
             Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}
+            Applied::Standby(_) | Applied::NotPrimary(_) => {}
         }
         self.requests.entry_applied(cx, node, records, &entry);
         Ok(())

@@ -6,7 +6,7 @@ use annulus_types::key::Consistency;
 use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::fetch::Attempted;
-use crate::partition::{Command, Page, Scan, check, keyspace, txn, usage};
+use crate::partition::{Command, Page, Scan, check, keyspace, standby, txn, usage};
 use crate::replica::Replica;
 use crate::replica::error::Error;
 use crate::replica::records::machine::Machine;
@@ -113,6 +113,7 @@ impl Replica {
             Operation::Txn(command) => propose(Command::Txn(command)),
             Operation::Lock(command) => propose(Command::Lock(command)),
             Operation::Restore(command) => propose(Command::Restore(command)),
+            Operation::Standby(standby::Request::Change(command)) => propose(Command::Standby(command)),
             Operation::Check(check::Request::Start) => propose(Command::Check(check::Command::Request)),
             Operation::Moment(request) => requests.change_moment(cx, node, records, caller, request),
             Operation::Keyspace(keyspace::Request::Write(name, command)) => {
@@ -181,8 +182,10 @@ impl Replica {
     /// Returns the reply to a read. The caller has checked its consistency.
     fn read(&self, cx: &mut Context, operation: &Operation) -> Result<Reply, Error> {
         let Self { node, records, .. } = self;
+        if let Some(refusal) = admission::refusal(node, records, operation) {
+            return Ok(Reply::Refused(refusal));
+        }
         match (records.machine(), operation) {
-            _ if admission::is_rejected_by_restore(node, records, operation) => Ok(Reply::Refused(Refusal::Restoring)),
             (_, Operation::Watch(changes::Request::Current(query))) => {
                 self.watchers.read_current(cx, node, records, query)
             }

@@ -14,7 +14,8 @@ use crate::map::plan::Plan;
 use crate::map::policy;
 use crate::partition::codec::{PageWith, ScanWith, TimedItem, TimedOutcome, WriteWith};
 use crate::partition::{
-    Fence, Item, Many, MergedPage, Outcome, TxnQuery, TxnReport, check, keyspace, lock, moment, restore, txn, usage,
+    Fence, Item, Many, MergedPage, Outcome, TxnQuery, TxnReport, check, keyspace, lock, moment, restore, standby, txn,
+    usage,
 };
 use crate::phases::Phases;
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
@@ -57,6 +58,8 @@ encodings! {
         26 => Keyspace(request: keyspace::Request),
         // From format level 15:
         27 => Usage(request: usage::Request),
+        // From format level 16:
+        28 => Standby(request: standby::Request),
     }
     check ValidPartition for PartitionId { |partition| partition.0 < MAX_PARTITIONS }
 
@@ -104,6 +107,8 @@ encodings! {
         // From format level 15:
         32 => Usage(response: usage::Response),
         33 => Slow(phases: Phases, reply: Box<Except<Reply, 33>>),
+        // From format level 16:
+        34 => Standby(response: standby::Response),
     }
     struct Phases { holds_us: u32, disk_us: u32, consensus_us: u32 }
     enum UnknownCause {
@@ -122,6 +127,7 @@ encodings! {
         4 => DiskFull,
         5 => TimedOut,
         6 => Restoring,
+        7 => NotPrimary(reason: standby::Reason),
     }
 
     struct Intent { fence: u64, epoch: Option<u64>, command: Command }

@@ -17,7 +17,8 @@ use crate::map::history::Event;
 use crate::map::plan::Plan;
 use crate::map::policy;
 use crate::partition::{
-    Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, keyspace, lock, moment, restore, txn, usage,
+    Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, keyspace, lock, moment, restore, standby, txn,
+    usage,
 };
 use crate::phases::Phases;
 use crate::time::Instant;
@@ -110,6 +111,8 @@ pub enum Operation {
     Keyspace(keyspace::Request),
     /// Read the number and the size of the keys under prefixes. Requires format level 15.
     Usage(usage::Request),
+    /// Read or change the role of a partition. Requires format level 16.
+    Standby(standby::Request),
 }
 
 impl Operation {
@@ -131,7 +134,8 @@ impl Operation {
             Self::Keyspace(request) => request.consistency(),
             Self::Moment(moment::Request::Read(_)) | Self::ReadRestore => Some(Consistency::Linearizable),
             Self::Check(check::Request::Read) | Self::Usage(_) => Some(Consistency::Linearizable),
-            Self::Moment(_) | Self::Restore(_) | Self::Check(_) => None,
+            Self::Moment(_) | Self::Restore(_) | Self::Check(_) | Self::Standby(standby::Request::Change(_)) => None,
+            Self::Standby(_) => Some(Consistency::Linearizable),
         }
     }
 
@@ -149,6 +153,7 @@ impl Operation {
             }
             Self::Lock(lock::Command::Acquire(_)) => Some(0),
             Self::Keyspace(keyspace::Request::Write(_, command)) => command.added_bytes(),
+            Self::Standby(standby::Request::Change(command)) => command.action.added_bytes(),
             Self::Restore(restore::Command::Load { records, .. }) => Some(records.iter().map(Record::bytes).sum()),
             Self::Txn(
                 txn::Command::Alone(txn::Alone { part, .. }) | txn::Command::Prepare(txn::Prepare { part, .. }),
@@ -167,11 +172,13 @@ impl Operation {
         use keyspace::{Command, Read, Request};
         match self {
             Self::Lock(command) => !matches!(command, lock::Command::Acquire(_)),
+            Self::Standby(standby::Request::Change(command)) => command.action.added_bytes().is_none(),
             Self::Moment(request) => !matches!(request, moment::Request::Read(_)),
             Self::Keyspace(
                 Request::Write(_, Command::KeepAlive(_)) | Request::Read(_, Read::Status | Read::Attached { .. }, _),
             )
             | Self::Txn(txn::Command::Finish(_) | txn::Command::Probe(_))
+            | Self::Standby(standby::Request::Status)
             | Self::ReadMap { .. }
             | Self::ChangeMap(_)
             | Self::ReadPlan
@@ -211,7 +218,7 @@ impl Operation {
             Self::Lock(command) => matches!(command, lock::Command::Acquire(_) | lock::Command::Renew { .. }),
             // Attempt ids are unique, and a retry returns the recorded outcome.
             Self::Txn(_) => true,
-            Self::Moment(_) | Self::Restore(_) | Self::Check(_) => true,
+            Self::Moment(_) | Self::Restore(_) | Self::Check(_) | Self::Standby(_) => true,
             Self::Keyspace(keyspace::Request::Write(_, command)) => command.is_repeatable(),
             _ => !self.is_write(),
         }
@@ -266,6 +273,7 @@ pub enum Reply {
     Check(check::Status),
     Keyspace(keyspace::Response),
     Usage(usage::Response),
+    Standby(standby::Response),
     /// Another reply that took long. The runtime adds the phases, and the router removes them. Only from format level 15.
     Slow(Phases, Box<Self>),
     /// Nothing was done.
@@ -326,6 +334,8 @@ pub enum Refusal {
     TimedOut,
     /// The partition is being restored, or waits for a restore. Only from format level 7.
     Restoring,
+    /// The partition is closed, or is a standby. Only from format level 16.
+    NotPrimary(standby::Reason),
 }
 
 impl Refusal {

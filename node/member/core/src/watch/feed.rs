@@ -9,7 +9,7 @@
 //!   feed detaches all watches before it skips them.
 //! - A response counts only if it was requested with the current filter, which covers the filters of all watches.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -92,8 +92,8 @@ pub struct Feed {
     first: u64,
     recent_bytes: usize,
     pub(super) issuer: Issuer,
-    /// The partitions whose replicas have reported an unfinished restore.
-    pub(super) restoring: BTreeSet<PartitionId>,
+    /// The partitions whose replicas reject clients, with the reason.
+    pub(super) refusals: BTreeMap<PartitionId, Refusal>,
     /// Changes of positions since the last bookmark was proposed.
     moves: usize,
     entries: u64,
@@ -118,7 +118,7 @@ impl Feed {
             first: 0,
             recent_bytes: 0,
             issuer: Issuer::new(map.cluster, limits.id_characters),
-            restoring: BTreeSet::new(),
+            refusals: BTreeMap::new(),
             moves: 0,
             entries: 0,
         }
@@ -173,7 +173,7 @@ impl Feed {
         }
         self.sources[at].is_pending = false;
         if matches!(reply, Reply::Watch(_)) {
-            self.restoring.remove(&partition);
+            self.refusals.remove(&partition);
         }
         match reply {
             Reply::Watch(Response::Changes { batch, is_current }) => {
@@ -193,13 +193,15 @@ impl Feed {
                 let forgotten_at = &mut self.sources[at].search.forgotten_at;
                 *forgotten_at = Some(applied).max(*forgotten_at);
             }
-            Reply::Refused(Refusal::Restoring) => self.sources[at].search.is_restoring = true,
+            Reply::Refused(refusal @ (Refusal::Restoring | Refusal::NotPrimary(_))) => {
+                self.sources[at].search.refusal = Some(refusal);
+            }
             _ => {}
         }
         // A replica that is behind may have more of the changes that the others have forgotten.
         let Some(search) = self.sources[at].search.fail().filter(|search| !search.has_advanced) else { return true };
-        if search.is_restoring && search.forgotten_at.is_none() {
-            self.restoring.insert(partition);
+        if let Some(refusal) = search.refusal.filter(|_| search.forgotten_at.is_none()) {
+            self.refusals.insert(partition, refusal);
         }
         search.forgotten_at.inspect(|applied| self.skip_to(at, *applied)).is_some()
     }
@@ -251,9 +253,9 @@ impl Feed {
         !self.positions.contains(&Position::default())
     }
 
-    /// Whether a partition has an unfinished restore.
-    pub fn is_restoring(&self) -> bool {
-        !self.restoring.is_empty()
+    /// Whether a partition has an unfinished restore, or is not a primary.
+    pub fn is_refused(&self) -> bool {
+        !self.refusals.is_empty()
     }
 
     /// Returns the number of log entries that the feed has passed.

@@ -4,6 +4,7 @@ use annulus_types::id::{GroupId, MemberId};
 
 use crate::changes::Request;
 use crate::map::Map;
+use crate::request::Refusal;
 
 /// Number of pauses before each repetition of a search in which a member gave no answer.
 const PAUSES_BEFORE_REPEATS: [u8; 4] = [5, 10, 20, 40];
@@ -34,8 +35,8 @@ pub(super) struct Search {
     pub(super) forgotten_at: Option<u64>,
     /// Whether a replica had new changes, although it was not current.
     pub(super) has_advanced: bool,
-    /// Whether a replica has reported an unfinished restore.
-    pub(super) is_restoring: bool,
+    /// The reply of a replica whose partition rejects clients.
+    pub(super) refusal: Option<Refusal>,
     /// Number of members that lack the requested changes or bookmark.
     pub(super) denials: usize,
     /// Number of earlier searches for the same thing.

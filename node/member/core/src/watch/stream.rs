@@ -18,7 +18,7 @@ use crate::changes::{Batch, Change, ChangesQuery, CurrentQuery, Filter, Position
 use crate::map::Map;
 use crate::map::level::RESET_IDS_LEVEL;
 use crate::recovery::number_of;
-use crate::request::Reply;
+use crate::request::{Refusal, Reply};
 use crate::watch::feed::{Feed, Published};
 use crate::watch::id::{Bookmark, Id, id_in_reset};
 use crate::watch::reset::Reset;
@@ -156,9 +156,9 @@ impl Watch {
         self.partitions.as_ref().is_none_or(|partitions| partitions.contains(&partition))
     }
 
-    /// Whether one of its partitions has an unfinished restore. The runtime then ends the watch.
-    pub fn awaits_restore(&self, feed: &Feed) -> bool {
-        feed.restoring.iter().any(|partition| self.needs(*partition))
+    /// Returns the reason why one of its partitions rejects clients. The runtime then ends the watch.
+    pub fn refusal(&self, feed: &Feed) -> Option<Refusal> {
+        feed.refusals.iter().find(|(partition, _)| self.needs(**partition)).map(|(_, refusal)| *refusal)
     }
 
     /// Removes the watch from the feed.

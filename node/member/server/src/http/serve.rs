@@ -285,6 +285,8 @@ impl<R: Router + 'static> Edge<R> {
             | Route::AdminKeyspaceRecords
             | Route::AdminLoadedRecords
             | Route::AdminRestoreKeyspace
+            | Route::AdminRole
+            | Route::AdminRoleRecords
             | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
             Route::Top
             | Route::Usage

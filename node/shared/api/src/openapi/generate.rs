@@ -16,8 +16,8 @@ use super::policy;
 use crate::problem::Problem;
 use crate::watch::EventName;
 use crate::{
-    Id, Page, activity, admin, backup, batch, check, key, keyspace, lock, overview, plan, recovery, ring, txn, usage,
-    watch,
+    Id, Page, activity, admin, backup, batch, check, key, keyspace, lock, overview, plan, recovery, ring, role, txn,
+    usage, watch,
 };
 
 const PATHS: &str = include_str!("paths.json");
@@ -52,6 +52,7 @@ fn schemas() -> BTreeMap<String, Schema> {
     add!(backup::Keep, backup::MomentList, backup::BackupPart<Object, Object>);
     add!(backup::RestoreBegin, backup::RestoreFinish, backup::Restore);
     add!(backup::KeyspaceLoadBegin, backup::KeyspaceLoadFinish, backup::KeyspaceLoad);
+    add!(role::RoleState, role::RoleChange);
     add!(activity::Top, activity::SlowRequests, activity::AuditLog, usage::Usage);
     add!(overview::Overview, overview::BackupFinished);
     let pages = [

@@ -20,13 +20,14 @@ use crate::partition::keyspace::summary::{Keyspace, Stage};
 use crate::partition::moment::apply::Moments;
 use crate::partition::table::{Error, Table};
 
-/// Panics if the records of a keyspace are inconsistent.
+/// Panics if the records of a keyspace are inconsistent. `is_between_points` is set while a standby has a part of a point.
 pub(crate) fn check_keyspaces(
     table: Table<'_>,
     directory: &Directory,
     moments: &Moments,
     pending: &Pending,
     clock_ms: u64,
+    is_between_points: bool,
 ) -> Result<(), Error> {
     if !pending.has_unwritten() {
         assert!(Directory::load(table)?.all().eq(directory.all()), "keyspaces match their records");
@@ -37,7 +38,7 @@ pub(crate) fn check_keyspaces(
         assert!(directory.all().any(is_owner), "every record has a keyspace");
         ControlFlow::Continue(())
     })?;
-    for keyspace in directory.all().filter(|keyspace| keyspace.stage == Stage::Active) {
+    for keyspace in directory.all().filter(|keyspace| keyspace.stage == Stage::Active && !is_between_points) {
         assert!(keyspace.floor <= keyspace.compacted && keyspace.compacted <= keyspace.revision, "{keyspace:?}");
         let records = Records { table, id: keyspace.id };
         let mut heads = BTreeMap::new();

@@ -102,7 +102,7 @@ impl Keyspace {
         is_needed.then(|| self.sampled_ms.saturating_add(self.settings.history_ms / SAMPLES))
     }
 
-    fn raise_compacted(&mut self, revision: u64, clock_ms: u64) {
+    pub(super) fn raise_compacted(&mut self, revision: u64, clock_ms: u64) {
         self.compacted = revision;
         self.samples.retain(|sample| sample.revision > revision);
         if self.floor < revision && self.next_floor.is_none() {

@@ -90,6 +90,16 @@ impl Directory {
         self.loads().find(|(keyspace, _)| keyspace.name == *name)
     }
 
+    /// Returns the keyspace that gets the rows of a standby's next point: the load with this name, or else the active one.
+    pub(super) fn followed(&self, name: &Name) -> Option<&Keyspace> {
+        self.load_of(name).map(|(keyspace, _)| keyspace).or(self.get(name))
+    }
+
+    /// Returns the highest id of any keyspace, or 0.
+    pub(crate) fn highest_id(&self) -> u64 {
+        self.slots.last_key_value().map_or(0, |(id, _)| *id)
+    }
+
     /// Forgets a deleted keyspace.
     pub(super) fn forget(&mut self, id: u64) {
         self.slots.remove(&id);

@@ -209,7 +209,7 @@ impl<'a> Loader<'a> {
 
 impl Editor<'_> {
     /// Writes or removes a row, without a history. `count` is the number of earlier rows, and makes its position unique.
-    fn load_row(&mut self, row: &Row, count: u64) -> Result<(), Error> {
+    pub(super) fn load_row(&mut self, row: &Row, count: u64) -> Result<(), Error> {
         let (key, state) = match row {
             Row::Key { key, state } => (key, state),
             Row::Lease { lease, ttl_ms } => {

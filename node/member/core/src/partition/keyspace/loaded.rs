@@ -1,6 +1,7 @@
-//! Reads the rows of an unfinished load, so that an interrupted import can continue. A page starts at `kind key`.
+//! Reads the rows of an unfinished load or of a standby, so that only the missing ones must be sent. A page starts at `kind key`.
 
 use annulus_types::keyspace::Name;
+use annulus_types::keyspace_record::Row;
 use annulus_types::record::LIST_BYTES;
 use bytes::Bytes;
 
@@ -25,12 +26,29 @@ pub(super) fn loaded_rows(
     let Some((keyspace, _)) = directory.load_of(name).filter(|(keyspace, _)| keyspace.id == id) else {
         return Ok(Response { header: Header::default(), result: Err(Failure::NoKeyspace) });
     };
+    let (rows, next) = page(Records { table, id }, from)?;
+    Ok(Response { header: keyspace.header(), result: Ok(Output::Rows { rows, next }) })
+}
+
+/// Like [`loaded_rows`], for a keyspace of a standby. It has no rows if it does not exist.
+pub(crate) fn followed_rows(
+    table: Table<'_>,
+    directory: &Directory,
+    name: &Name,
+    from: &[u8],
+) -> Result<(Vec<Row>, Option<Bytes>), Error> {
+    let Some(keyspace) = directory.followed(name) else { return Ok(Default::default()) };
+    let (mut rows, next) = page(Records { table, id: keyspace.id }, from)?;
+    rows.retain(|row| !matches!(row, Row::Key { state: None, .. }));
+    Ok((rows, next))
+}
+
+fn page(records: Records<'_>, from: &[u8]) -> Result<(Vec<Row>, Option<Bytes>), Error> {
     let (kind, from) = match from.split_first() {
         Some((&LEASE, from)) => (LEASE, from),
         other => (HEAD, other.map_or(&[][..], |(_, from)| from)),
     };
-    let records = Records { table, id };
-    let batch = read_batch(table, &content_key(id, kind, &[]), from, PAGE_ROWS)?;
+    let batch = read_batch(records.table, &content_key(records.id, kind, &[]), from, PAGE_ROWS)?;
     let (mut rows, mut bytes, mut next) = (Vec::new(), 0, batch.next);
     for (key, record) in batch.records {
         if bytes >= LIST_BYTES {
@@ -42,5 +60,5 @@ pub(super) fn loaded_rows(
         rows.push(row);
     }
     let next = next.map(|key| [&[kind], &key[..]].concat()).or((kind == HEAD).then(|| vec![LEASE]));
-    Ok(Response { header: keyspace.header(), result: Ok(Output::Rows { rows, next: next.map(Bytes::from) }) })
+    Ok((rows, next.map(Bytes::from)))
 }

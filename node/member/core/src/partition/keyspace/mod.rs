@@ -8,11 +8,11 @@
 //!
 //! `plan` evaluates a transaction, and `write` applies it. `read` finds the keys of a view. `compaction` and `lease` do their
 //! work in the `Expire` entries of the partition. `saving`, `export`, `load` and `loaded` serve backups, restores
-//! and imports. `dump` serves etcd's snapshots, and `deletions` lets quiet watches resume.
+//! and imports. `follow` serves a standby, `dump` serves etcd's snapshots, and `deletions` lets quiet watches resume.
 //!
 //! # Invariants
 //!
-//! - The revision grows by 1 for each request that changes a key. Only a restore or a recovery raises it by more.
+//! - The revision grows by 1 for each request that changes a key. Only a restore, a recovery or a standby raises it by more.
 //! - Each entry and each read does a limited amount of work. A large revision is applied in several entries. Until it is
 //!   complete, no read sees it, and other changes of keys wait.
 //! - Every view from the floor on is complete.
@@ -36,9 +36,10 @@ pub(super) mod directory;
 mod dump;
 mod editor;
 pub(super) mod export;
+pub(super) mod follow;
 mod lease;
 pub(super) mod load;
-mod loaded;
+pub(super) mod loaded;
 mod model;
 mod plan;
 mod read;

@@ -22,10 +22,7 @@ pub(crate) fn of_command(table: Table<'_>, directory: &Directory, name: &Name, c
     if let Command::Load(Load::Rows { rows, .. }) = command
         && let Some((keyspace, _)) = directory.load_of(name)
     {
-        return rows.iter().for_each(|row| match row {
-            Row::Key { key, .. } => of_key(table, keyspace, key, true),
-            Row::Lease { lease, .. } => of_lease(table, keyspace, *lease),
-        });
+        return of_rows(table, keyspace, rows);
     }
     let Some(keyspace) = directory.get(name) else { return };
     match command {
@@ -34,6 +31,17 @@ pub(crate) fn of_command(table: Table<'_>, directory: &Directory, name: &Name, c
         Command::KeepAlive(leases) => leases.iter().for_each(|lease| of_lease(table, keyspace, *lease)),
         _ => {}
     }
+}
+
+pub(crate) fn of_followed_rows(table: Table<'_>, directory: &Directory, name: &Name, rows: &[Row]) {
+    directory.followed(name).into_iter().for_each(|keyspace| of_rows(table, keyspace, rows));
+}
+
+fn of_rows(table: Table<'_>, keyspace: &Keyspace, rows: &[Row]) {
+    rows.iter().for_each(|row| match row {
+        Row::Key { key, .. } => of_key(table, keyspace, key, true),
+        Row::Lease { lease, .. } => of_lease(table, keyspace, *lease),
+    });
 }
 
 pub(crate) fn of_expired_leases(table: Table<'_>, directory: &Directory, clock_ms: u64) {

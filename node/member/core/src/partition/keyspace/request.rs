@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use annulus_types::key::Consistency;
 use annulus_types::keyspace::{Name, Settings};
-use annulus_types::keyspace_record::Row;
+use annulus_types::keyspace_record::{Row, Summary};
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
@@ -76,6 +76,16 @@ pub enum LoadMode {
     Import {
         replaces: bool,
     },
+}
+
+/// The state that a keyspace of a standby has at its next point.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Planned {
+    pub name: Name,
+    /// `None` if the keyspace is deleted.
+    pub summary: Option<Summary>,
+    /// Whether it starts without rows, and replaces the keyspace with its name.
+    pub is_new: bool,
 }
 
 /// A request that changes nothing.

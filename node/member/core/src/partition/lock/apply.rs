@@ -5,7 +5,8 @@
 
 use std::ops::ControlFlow;
 
-use annulus_types::lock::{MAX_DESCRIPTION_BYTES, Name};
+use annulus_types::lock::{MAX_DESCRIPTION_BYTES, Mode, Name};
+use annulus_types::record::Record;
 use bytes::Bytes;
 
 use crate::changes::{Effect, Space};
@@ -13,11 +14,12 @@ use crate::codec::{Reader, Writer};
 use crate::partition::command::Scan;
 use crate::partition::context::Context;
 use crate::partition::entry::Rules;
-use crate::partition::expiry::HELD_RETRY_MS;
+use crate::partition::expiry::{HELD_RETRY_MS, MAX_EXPIRED_PER_ENTRY};
 use crate::partition::lock::codec::{read_lock, write_lock};
 use crate::partition::lock::command::{Acquire, Applied, Command, Outcome, View, WaitEnd, WaitingPlace, is_ttl};
 use crate::partition::lock::queue::{Lock, Place};
 use crate::partition::lock::released::{remember_released, was_released};
+use crate::partition::moment::read_batch;
 use crate::partition::record::{LOCK, LOCK_EXPIRY, Meta, expiry_key, lock_key};
 use crate::partition::table::{Error, Table};
 use crate::partition::values::MAX_PAGE_BYTES;
@@ -143,6 +145,42 @@ impl Locks {
         Ok(())
     }
 
+    /// Removes some locks. Returns whether others remain.
+    pub(crate) fn remove_some(&mut self, context: &mut Context<'_>) -> Result<bool, Error> {
+        for (name, _) in read_batch(context.table(), &[LOCK], &[], MAX_EXPIRED_PER_ENTRY)?.records {
+            self.replace(context, &name, Vec::new())?;
+        }
+        Ok(self.held > 0)
+    }
+
+    /// Stores the holders from the lock records of another store. Their leases start at `clock_ms`.
+    pub(crate) fn import(
+        &mut self,
+        context: &mut Context<'_>,
+        records: Vec<Record>,
+        clock_ms: u64,
+    ) -> Result<(), Error> {
+        for Record { key, content } in records {
+            let Some(Lock { mut holders, .. }) = content.and_then(|content| exported_lock(key.bytes(), content.value))
+            else {
+                continue;
+            };
+            for holder in &mut holders {
+                (holder.since_ms, holder.deadline_ms) = (clock_ms, clock_ms.saturating_add(holder.ttl_ms));
+            }
+            self.replace(context, key.bytes(), holders)?;
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, context: &mut Context<'_>, name: &[u8], holders: Vec<Place>) -> Result<(), Error> {
+        let key = lock_key(name);
+        let found = get_lock(context.table(), &key)?;
+        let lock = Lock { holders, expiry_ms: found.as_ref().and_then(|lock| lock.expiry_ms), ..Lock::default() };
+        self.put_lock(context, key, lock, found.as_ref().map(Lock::waiting));
+        Ok(())
+    }
+
     /// Stores a lock, or deletes it if it is empty. `before` is the previous number of waiters, or `None` if there was
     /// no record.
     fn put_lock(&mut self, context: &mut Context<'_>, key: Bytes, mut lock: Lock, before: Option<usize>) {
@@ -263,6 +301,14 @@ fn get_lock(table: Table<'_>, key: &[u8]) -> Result<Option<Lock>, Error> {
     let mut reader = Reader::new(bytes, "lock");
     let lock = read_lock(&mut reader).and_then(|lock| reader.end().map(|()| lock));
     lock.map(Some).map_err(|source| table.damaged(source))
+}
+
+/// Decodes the record of a lock from another store. Returns `None` if it is invalid.
+fn exported_lock(name: &Bytes, record: Bytes) -> Option<Lock> {
+    Name::new(name.clone()).ok()?;
+    let lock = read_lock(&mut Reader::new(record, "lock")).ok()?;
+    let is_shared = lock.holders.iter().all(|holder| holder.mode == Mode::Shared);
+    (lock.holders.len() == 1 || is_shared).then_some(lock)
 }
 
 fn lock_keys(table: Table<'_>) -> Result<Vec<Bytes>, Error> {

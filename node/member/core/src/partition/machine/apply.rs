@@ -3,6 +3,7 @@
 use annulus_types::key::Key;
 use bytes::Bytes;
 
+use crate::bugs::{Bug, planted};
 use crate::changes::Change;
 use crate::partition::command::{Outcome, Write};
 use crate::partition::context::{Context, EntryHeader};
@@ -15,8 +16,9 @@ use crate::partition::machine::{Applied, Partition};
 use crate::partition::moment::apply::Totals;
 use crate::partition::record::{FENCE_EXPIRY, FINISHED_TXN_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, VALUE_EXPIRY};
 use crate::partition::restore::apply::LoadEffect;
+use crate::partition::standby::apply::Parts;
 use crate::partition::table::{Error, Table};
-use crate::partition::{expiry, lock, moment, restore, txn};
+use crate::partition::{expiry, lock, moment, restore, standby, txn};
 use crate::state::State;
 
 /// A recovery changes records without an entry. These changes are the same under all rules.
@@ -108,6 +110,12 @@ impl Partition {
     }
 
     pub(super) fn run(&mut self, context: &mut Context<'_>, command: Command) -> Result<Applied, Error> {
+        if let Some(reason) = self.standby.role().reason()
+            && command.needs_primary()
+            && !planted(Bug::ClosedStoreAppliesWrites)
+        {
+            return Ok(Applied::NotPrimary(reason));
+        }
         Ok(match command {
             command if self.restore.progress().is_unfinished() && command.waits_for_restore() => Applied::Restoring,
             Command::Write(write) => Applied::Write(self.apply_write(context, &write)?),
@@ -127,6 +135,7 @@ impl Partition {
             Command::Configure(configure) => Applied::Configure(configure),
             Command::Moment(command) => Applied::Moment(self.apply_moment(context, command)?),
             Command::Restore(command) => Applied::Restore(self.apply_restore(context, command)?),
+            Command::Standby(command) => Applied::Standby(self.apply_standby(context, command)?.into()),
             Command::Check(command) => Applied::Check(self.checks.apply(context, command, self.total_bytes())?),
             Command::Keyspace(name, command) => {
                 let Self { keyspaces, moments, restore, .. } = self;
@@ -163,9 +172,18 @@ impl Partition {
                 if let Some(response) = self.moments.rejects_mark(id, max_moments, context.clock_ms()) {
                     return Ok(response);
                 }
+                if self.standby.role().is_standby() && !self.standby.role().is_at_point() {
+                    return Ok(moment::Response::Interrupted);
+                }
+                let clock_ms = self.standby.point_clock_ms().unwrap_or(context.clock_ms());
                 let (keyspaces, keyspace_bytes) = self.keyspaces.capture(context, id);
                 let (bytes, tally) = (self.keys.bytes(), self.checks.complete_tally());
-                self.moments.mark(context, id, spare_bytes, Totals { bytes, tally, keyspaces, keyspace_bytes });
+                self.moments.mark(
+                    context,
+                    id,
+                    spare_bytes,
+                    Totals { bytes, clock_ms, tally, keyspaces, keyspace_bytes },
+                );
                 moment::Response::Marked { attempts: open_attempts(context.table())?, paused_us: 0 }
             }
             moment::Command::Settle { id, included, keep_ms } => {
@@ -188,6 +206,21 @@ impl Partition {
             LoadEffect::Finish(version) => Loader::new(context, &mut self.keyspaces).finish_all(version),
         }
         Ok(self.restore_status())
+    }
+
+    fn apply_standby(
+        &mut self,
+        context: &mut Context<'_>,
+        command: standby::Command,
+    ) -> Result<standby::Status, Error> {
+        let (has_open_txns, index) = (self.open_count() > 0, context.version() - self.version_at(0));
+        let Self { clock_ms, keys, keyspaces, locks, moments, restore, standby, .. } = self;
+        let context = context.reborrow();
+        standby.apply(
+            &mut Parts { context, clock_ms, keys, keyspaces, locks, moments, restore, has_open_txns },
+            command,
+        )?;
+        Ok(self.standby_status(index, self.clock_ms))
     }
 
     /// Removes expired records. Returns the lock waits that ended as a result.

@@ -19,9 +19,10 @@ use crate::partition::lock::apply::Locks;
 use crate::partition::moment::apply::Moments;
 use crate::partition::record::{META, Meta};
 use crate::partition::restore::apply::Restore;
+use crate::partition::standby::apply::Standby;
 use crate::partition::table::{Error, Table};
 use crate::partition::txn::apply::Txns;
-use crate::partition::{check, expiry, keyspace, lock, moment, restore, txn, values};
+use crate::partition::{check, expiry, keyspace, lock, moment, restore, standby, txn, values};
 use crate::state::{State, TableId};
 
 /// The result of applying a committed entry.
@@ -43,6 +44,9 @@ pub enum Applied {
     Keyspace(keyspace::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
+    Standby(Box<standby::Status>),
+    /// The entry had no effect, because the partition is not a primary.
+    NotPrimary(standby::Reason),
     /// The results of a command, and of the finish steps in its entry.
     WithSteps(Box<(Applied, txn::Applied)>),
 }
@@ -62,6 +66,7 @@ pub struct Partition {
     keyspaces: Directory,
     moments: Moments,
     restore: Restore,
+    standby: Standby,
     checks: Checks,
 }
 
@@ -90,6 +95,7 @@ impl Partition {
             keyspaces,
             moments,
             restore,
+            standby: Standby::load(table, meta.clock_ms)?,
             checks,
         };
         partition.pending = Pending::new(partition.find_next_expiry_ms(table)?);
@@ -119,7 +125,9 @@ impl Partition {
         self.locks.check(table)?;
         self.txns.check(table, &self.pending)?;
         self.moments.check(table, self.clock_ms)?;
-        check_keyspaces(table, &self.keyspaces, &self.moments, &self.pending, self.clock_ms)?;
+        let is_between_points = self.standby.role().next().is_some();
+        check_keyspaces(table, &self.keyspaces, &self.moments, &self.pending, self.clock_ms, is_between_points)?;
+        self.standby.check(table, &self.moments, self.clock_ms)?;
         self.checks.check(table, meta, &self.pending)?;
         assert_eq!(values::count_bytes(table)?, meta.bytes, "bytes are counted");
         Ok(())

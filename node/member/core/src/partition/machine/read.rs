@@ -10,7 +10,7 @@ use crate::partition::machine::Partition;
 use crate::partition::moment::{Moment, RecordsQuery};
 use crate::partition::table::Error;
 use crate::partition::txn::{Blocker, FailedConditions, Known, Part, Pointer, Prepare, Resource};
-use crate::partition::{check, current, keyspace, lock, moment, restore, txn, usage, values};
+use crate::partition::{check, current, keyspace, lock, moment, restore, standby, txn, usage, values};
 use crate::state::State;
 
 /// The clock and the keys.
@@ -380,6 +380,40 @@ impl Partition {
     /// Returns the version of the log entry at `index`. Lock tokens are versions, too.
     pub fn version_at(&self, index: u64) -> u64 {
         self.restore.version_at(index)
+    }
+}
+
+/// The role.
+impl Partition {
+    /// Returns the role in the applied state.
+    pub fn role(&self) -> &standby::Role {
+        self.standby.role()
+    }
+
+    /// Returns the role and the run. `index` is that of the last applied entry.
+    pub fn standby_status(&self, index: u64, clock_ms: u64) -> standby::Status {
+        let restore::Status { progress, bytes } = self.restore_status();
+        standby::Status {
+            run: self.standby.run(),
+            role: self.role().clone(),
+            promoted_version: self.standby.promoted_version(),
+            version: self.version_at(index),
+            bytes,
+            is_empty: bytes == 0 && self.locks() == 0 && self.open_count() == 0 && !self.has_keyspace_leases(),
+            is_restoring: progress.is_unfinished(),
+            idle_ms: clock_ms.saturating_sub(self.standby.active_ms()),
+        }
+    }
+
+    /// Serves [`standby::Request::Records`].
+    pub fn standby_records(
+        &self,
+        state: &dyn State,
+        section: &standby::Section,
+        from: &[u8],
+    ) -> Result<standby::Response, Error> {
+        let clock_ms = self.standby.point_clock_ms().unwrap_or(self.clock_ms);
+        standby::read::records(self.table(state), &self.keyspaces, section, from, clock_ms)
     }
 }
 

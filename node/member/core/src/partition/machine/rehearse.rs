@@ -16,7 +16,7 @@ use crate::partition::machine::Partition;
 use crate::partition::record::{EXPIRIES, VALUE_EXPIRY, fence_key, lock_key, value_key};
 use crate::partition::scratch::Scratch;
 use crate::partition::table::{Error, Table};
-use crate::partition::{keyspace, restore, txn};
+use crate::partition::{keyspace, restore, standby, txn};
 use crate::state::State;
 
 impl Partition {
@@ -44,6 +44,7 @@ impl Partition {
             keyspaces,
             moments: self.moments.clone(),
             restore: self.restore.clone(),
+            standby: self.standby.clone(),
             checks: self.checks.clone(),
         };
         let scratch = &mut Scratch::new(state);
@@ -68,7 +69,11 @@ impl Partition {
                     self.read_key_ahead(table, key.bytes());
                 }
             }
-            Command::Restore(restore::Command::Load { records, .. }) => {
+            Command::Standby(standby::Command { action: standby::Action::Rows(name, rows), .. }) => {
+                keyspace::read_ahead::of_followed_rows(table, &self.keyspaces, name, rows);
+            }
+            Command::Restore(restore::Command::Load { records, .. })
+            | Command::Standby(standby::Command { action: standby::Action::Keys(records), .. }) => {
                 records.iter().for_each(|record| self.read_key_ahead(table, record.key.bytes()));
             }
             Command::Keyspace(name, command) => keyspace::read_ahead::of_command(table, &self.keyspaces, name, command),

@@ -35,6 +35,8 @@ pub(crate) struct Moments {
 pub(crate) struct Totals {
     /// Size of the keys and values outside keyspaces.
     pub(crate) bytes: u64,
+    /// The clock to which their deadlines refer.
+    pub(crate) clock_ms: u64,
     /// Their tally, if the partition is completely counted.
     pub(crate) tally: Option<Tally>,
     pub(crate) keyspaces: u32,
@@ -96,7 +98,8 @@ impl Moments {
         if self.moments.iter().any(|moment| moment.id == id) {
             return Some(Response::Interrupted);
         }
-        (self.at(clock_ms).count() >= max_moments as usize).then_some(Response::TooMany)
+        (self.at(clock_ms).filter(|moment| !moment.is_pinned()).count() >= max_moments as usize)
+            .then_some(Response::TooMany)
     }
 
     /// Starts a moment at this entry.
@@ -104,8 +107,8 @@ impl Moments {
         let moment = Moment {
             id,
             version: context.version(),
-            clock_ms: context.clock_ms(),
-            deadline_ms: context.clock_ms().saturating_add(MARK_KEPT_MS),
+            clock_ms: totals.clock_ms,
+            deadline_ms: deadline_after(context, MARK_KEPT_MS),
             is_settled: false,
             bytes: totals.bytes + totals.keyspace_bytes,
             saved_bytes: 0,
@@ -115,6 +118,25 @@ impl Moments {
         self.put(context, moment);
         if let Some(tally) = totals.tally {
             put_tally(context, id, tally);
+        }
+    }
+
+    /// Starts a readable moment that does not expire. Its remaining times refer to `clock_ms`.
+    pub(crate) fn pin(&mut self, context: &mut Context<'_>, id: MomentId, clock_ms: u64) {
+        let (version, deadline_ms, max_saved_bytes) = (context.version(), u64::MAX, u64::MAX / 2);
+        let (bytes, saved_bytes, keyspaces, is_settled) = (0, 0, 0, true);
+        let moment =
+            Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes, keyspaces };
+        self.put(context, moment);
+    }
+
+    pub(crate) fn pinned(&self) -> impl Iterator<Item = Moment> {
+        self.moments.iter().copied().filter(Moment::is_pinned)
+    }
+
+    pub(crate) fn end_pinned(&mut self, context: &mut Context<'_>, except: Option<MomentId>) {
+        for moment in self.pinned().filter(|moment| Some(moment.id) != except).collect::<Vec<_>>() {
+            self.put(context, Moment { deadline_ms: 0, ..moment });
         }
     }
 
@@ -161,17 +183,19 @@ impl Moments {
     }
 
     pub(crate) fn keep(&mut self, context: &mut Context<'_>, id: MomentId, keep_ms: u64) -> Response {
-        self.readable(id, context.clock_ms()).map_or(Response::Gone, |moment| self.extend(context, moment, keep_ms))
+        let moment = self.readable(id, context.clock_ms()).filter(|moment| !moment.is_pinned());
+        moment.map_or(Response::Gone, |moment| self.extend(context, moment, keep_ms))
     }
 
     fn extend(&mut self, context: &mut Context<'_>, moment: Moment, keep_ms: u64) -> Response {
-        let moment = Moment { deadline_ms: context.clock_ms().saturating_add(keep_ms), ..moment };
+        let moment = Moment { deadline_ms: deadline_after(context, keep_ms), ..moment };
         self.put(context, moment);
         Response::Kept(moment)
     }
 
     pub(crate) fn end(&mut self, context: &mut Context<'_>, id: MomentId) -> Response {
-        let Some(moment) = self.at(context.clock_ms()).find(|moment| moment.id == id) else { return Response::Gone };
+        let moment = self.at(context.clock_ms()).find(|moment| moment.id == id && !moment.is_pinned());
+        let Some(moment) = moment else { return Response::Gone };
         self.put(context, Moment { deadline_ms: 0, ..moment });
         Response::Done
     }
@@ -293,6 +317,11 @@ impl Moments {
         }
         Ok(())
     }
+}
+
+/// The highest number is only for pinned moments.
+fn deadline_after(context: &Context<'_>, keep_ms: u64) -> u64 {
+    context.clock_ms().saturating_add(keep_ms).min(u64::MAX - 1)
 }
 
 /// Reads all moments, in the order of their ids.

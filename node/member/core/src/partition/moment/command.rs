@@ -153,6 +153,13 @@ pub struct Moment {
     pub keyspaces: u32,
 }
 
+impl Moment {
+    /// Whether it is a point of a [standby](crate::partition::standby). Only the standby can end it.
+    pub fn is_pinned(&self) -> bool {
+        self.deadline_ms == u64::MAX
+    }
+}
+
 /// An attempt at a transaction that was open at a mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {

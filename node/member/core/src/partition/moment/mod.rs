@@ -16,7 +16,7 @@
 //!
 //! - All reads of a readable moment return the same records, on every replica.
 //! - The saved records of a moment take at most the size of the partition at the mark, plus [`Command::Mark::spare_bytes`].
-//!   Those of keyspaces have their own limit: see `keyspace::saving`.
+//!   Those of keyspaces have their own limit: see `keyspace::saving`. The point of a standby is a pinned moment, which has no limit.
 //!
 //! # Why the saved records are replicated state
 //!
@@ -30,4 +30,4 @@ pub(super) mod read;
 mod record;
 
 pub use command::*;
-pub(super) use record::{keyspace_content_key, read_batch};
+pub(super) use record::{Saved, keyspace_content_key, read_batch, read_saved};

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use annulus_types::id::MomentId;
 use annulus_types::key::Key;
-use annulus_types::record::{Content, LIST_BYTES, Record};
+use annulus_types::record::{LIST_BYTES, Record};
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
@@ -143,7 +143,6 @@ impl<'a> MomentView<'a> {
 
     fn backup_record(&self, key: Bytes, record: Bytes) -> Result<Record, Error> {
         let key = Key::new(key).map_err(|_| self.table.damaged(codec::Error::OutOfRange { what: "key" }))?;
-        let content = |Value { item, deadline_ms }| Content { version: item.version, deadline_ms, value: item.value };
-        Ok(Record { key, content: self.decode_value(record)?.map(content) })
+        Ok(Record { key, content: self.decode_value(record)?.map(Value::into_content) })
     }
 }

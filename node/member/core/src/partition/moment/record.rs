@@ -26,6 +26,12 @@ pub(crate) struct Batch {
     pub(crate) next: Option<Bytes>,
 }
 
+/// A record that a readable moment has saved. It is empty if the key or the lease did not exist.
+pub(crate) enum Saved {
+    Value { key: Bytes, record: Bytes },
+    OfKeyspace { key: Bytes, record: Bytes },
+}
+
 pub(super) fn moment_key(id: MomentId) -> Bytes {
     [&[MOMENT][..], &id.0.to_be_bytes()].concat().into()
 }
@@ -63,4 +69,19 @@ pub(crate) fn read_batch(table: Table<'_>, prefix: &[u8], from: &[u8], limit: us
         ControlFlow::Continue(())
     })?;
     Ok(batch)
+}
+
+/// Reads up to `limit` records that a readable moment has saved. Also returns the start of the rest.
+pub(crate) fn read_saved(
+    table: Table<'_>,
+    id: MomentId,
+    from: &[u8],
+    limit: usize,
+) -> Result<(Vec<Saved>, Option<Bytes>), Error> {
+    let Batch { records, next } = read_batch(table, &content_prefix(id), from, limit)?;
+    let saved = records.into_iter().map(|(key, record)| match key[0] {
+        OF_KEYSPACE => Saved::OfKeyspace { key: key.slice(1..), record },
+        _ => Saved::Value { key: key.slice(1..), record },
+    });
+    Ok((saved.collect(), next))
 }

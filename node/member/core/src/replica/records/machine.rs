@@ -7,7 +7,7 @@ use crate::group::Configure;
 use crate::map;
 use crate::map::change;
 use crate::map::change::Changed;
-use crate::partition::{Applied as Done, Outcome, Partition, check, keyspace, lock, moment, restore, txn};
+use crate::partition::{Applied as Done, Outcome, Partition, check, keyspace, lock, moment, restore, standby, txn};
 use crate::replica::error::Error;
 use crate::state::{MemoryState, State, TableId};
 
@@ -40,6 +40,9 @@ pub enum Applied {
     Keyspace(keyspace::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
+    Standby(Box<standby::Status>),
+    /// The entry had no effect, because the partition is not a primary.
+    NotPrimary(standby::Reason),
 }
 
 impl Machine {
@@ -150,6 +153,8 @@ pub(super) fn split(done: Done) -> (Applied, Option<txn::Applied>) {
         Done::Check(applied) => Applied::Check(applied),
         Done::Keyspace(applied) => Applied::Keyspace(applied),
         Done::Restoring => Applied::Restoring,
+        Done::Standby(status) => Applied::Standby(status),
+        Done::NotPrimary(reason) => Applied::NotPrimary(reason),
     };
     (applied, None)
 }

@@ -27,6 +27,7 @@ use crate::replica::records::read_ahead::ReadAhead;
 use crate::replica::recover::GroupRecord;
 use crate::replica::round::Context;
 use crate::replica::slice::Slice;
+use crate::request::Refusal;
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
@@ -61,8 +62,8 @@ pub struct AppliedEntry {
     pub result: Applied,
     /// The result of the finish steps that share the entry.
     pub steps: Option<txn::Applied>,
-    /// Whether the partition was being restored before the entry.
-    pub was_restoring: bool,
+    /// The result of [`Records::hides_changes`] before the entry.
+    pub hid_changes: bool,
 }
 
 /// The table and its state machine.
@@ -145,9 +146,9 @@ impl Records {
         }
     }
 
-    /// Returns the partition, unless its records are missing or not completely restored.
+    /// Returns the partition, unless its records are missing, or it rejects clients.
     pub fn readable_partition(&self, node: &Node) -> Option<&Partition> {
-        self.partition().filter(|_| !self.are_missing(node) && !self.is_restoring(node))
+        self.partition().filter(|_| !self.are_missing(node) && self.refusal(node).is_none())
     }
 
     /// The map, if this is a replica of the map group that has one.
@@ -190,6 +191,19 @@ impl Records {
     /// Makes the replica reject clients until its partition has finished a restore.
     pub fn await_restore(&mut self, awaits: bool) {
         self.awaits_restore = awaits;
+    }
+
+    /// Returns the reason why the partition rejects clients: its role, or an unfinished restore.
+    pub fn refusal(&self, node: &Node) -> Option<Refusal> {
+        match self.partition()?.role().reason() {
+            Some(reason) => Some(Refusal::NotPrimary(reason)),
+            None => self.is_restoring(node).then_some(Refusal::Restoring),
+        }
+    }
+
+    /// Whether the changes of keys come from a backup. Watches must not see them.
+    pub fn hides_changes(&self, node: &Node) -> bool {
+        self.is_restoring(node) || self.partition().is_some_and(|partition| partition.role().is_standby())
     }
 
     /// Whether the partition is not completely restored.
@@ -349,7 +363,7 @@ impl Records {
         let entry = node.log().at(node.applied().index + 1).expect("the log has all unapplied entries");
         let (position, data) = (LogPosition { index: entry.index, term: entry.term }, entry.data.clone());
         let (entry_bytes, overlay_bytes) = (data.len(), cx.state.overlay_bytes());
-        let was_restoring = self.is_restoring(node);
+        let hid_changes = self.hides_changes(node);
         self.unrecorded = true;
         // The first entry of a new leader is an empty no-op.
         let applied = match &mut self.machine {
@@ -363,7 +377,7 @@ impl Records {
         let added_bytes = cx.state.overlay_bytes().saturating_sub(overlay_bytes);
         self.backlog.note_applied(entry_bytes, added_bytes, cx.round.overlay_limit);
         node.set_applied(position);
-        Ok(Some(AppliedEntry { position, result, steps, was_restoring }))
+        Ok(Some(AppliedEntry { position, result, steps, hid_changes }))
     }
 
     /// Starts to fetch the pages of new entries.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::group::Step;
 use crate::map::change;
-use crate::partition::{Command, Entry, keyspace, restore};
+use crate::partition::{Command, Entry, keyspace, restore, standby};
 use crate::recovery::GroupCopy;
 use crate::replica::node::Node;
 use crate::replica::records::Records;
@@ -38,7 +38,7 @@ pub fn describe(node: &Node, records: &Records, now: Instant, last_contact: Opti
     Some(GroupCopy { last: log.last(), voter_sets, age_ms, bytes, version_base })
 }
 
-/// Returns the version base of an entry that finishes a restore.
+/// Returns the version base of an entry that finishes a restore, or raises the versions of a standby.
 fn new_version_base(records: &Records, entry: Bytes) -> Option<u64> {
     let Machine::Partition(_) = records.machine() else { return None };
     match Entry::decode(entry).ok()?.command {
@@ -46,6 +46,8 @@ fn new_version_base(records: &Records, entry: Bytes) -> Option<u64> {
         | Command::Keyspace(_, keyspace::Command::Load(keyspace::Load::Finish { version_base, .. })) => {
             Some(version_base)
         }
+        Command::Standby(standby::Command { action: standby::Action::Promote(version), .. }) => Some(version),
+        Command::Standby(standby::Command { action: standby::Action::Begin { point, .. }, .. }) => Some(point.version),
         _ => None,
     }
 }

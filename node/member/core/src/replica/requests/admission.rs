@@ -3,7 +3,7 @@
 //! | the request | result |
 //! | --- | --- |
 //! | is a stale read | is served, if the replica has records |
-//! | needs the leader, a higher format level, the end of a restore, or disk space | is rejected |
+//! | needs the leader, a higher format level, the end of a restore, a primary, or disk space | is rejected |
 //! | exceeds the limit of waiting requests | is rejected |
 //! | is a write during the pause for a moment | waits |
 //! | is a transaction that is certain to fail, or that a listing has paused | gets its outcome |
@@ -15,7 +15,7 @@ use annulus_types::key::Consistency;
 
 use crate::changes;
 use crate::map::policy::POLICY_LEVEL;
-use crate::partition::{check, keyspace, txn};
+use crate::partition::{check, keyspace, moment, standby, txn};
 use crate::replica::error::Error;
 use crate::replica::leadership::Leadership;
 use crate::replica::node::Node;
@@ -54,9 +54,10 @@ pub fn decide(
     } else if !is_supported(node, records, operation) {
         // An entry that the group can't apply would stop all its replicas permanently.
         Reply::Refused(Refusal::NoReplica)
-    } else if operation.is_write() && is_rejected_by_restore(node, records, operation) {
-        // A new leader may not have applied the end of the restore yet. Reads are checked when they are served.
-        Reply::Refused(if node.holds_own_term() { Refusal::Restoring } else { Refusal::NotLeader { leader: None } })
+    } else if let Some(refusal) = refusal(node, records, operation).filter(|_| operation.is_write()) {
+        // A new leader may not have applied the end of that state yet. Reads are checked when they are served.
+        let refusal = if node.holds_own_term() { refusal } else { Refusal::NotLeader { leader: None } };
+        reply_to_retry(cx, node, records, leadership, operation)?.unwrap_or(Reply::Refused(refusal))
     } else if operation.added_bytes().is_some_and(|bytes| !leadership.has_space(node, bytes)) {
         reply_to_retry(cx, node, records, leadership, operation)?.unwrap_or(Reply::Refused(Refusal::DiskFull))
     } else {
@@ -73,20 +74,48 @@ fn is_supported(node: &Node, records: &Records, operation: &Operation) -> bool {
         (Machine::Partition(_), Operation::Moment(_) | Operation::Restore(_)) => true,
         (Machine::Partition(_), Operation::Check(_)) => node.format_level() >= check::CHECK_LEVEL,
         (Machine::Partition(_), Operation::Keyspace(_)) => node.format_level() >= keyspace::KEYSPACE_LEVEL,
+        (Machine::Partition(_), Operation::Standby(_)) => node.format_level() >= standby::STANDBY_LEVEL,
         (_, Operation::ReplacePolicy(_)) => records.map().is_some_and(|map| map.level >= POLICY_LEVEL),
         _ => operation.consistency().is_some(),
     }
 }
 
-/// Whether the operation must be rejected, because it could see or change a partition that is not completely restored.
-pub fn is_rejected_by_restore(node: &Node, records: &Records, operation: &Operation) -> bool {
-    records.is_restoring(node)
-        && match operation {
-            Operation::Restore(_) | Operation::ReadRestore | Operation::ListTxns { .. } | Operation::Check(_) => false,
-            Operation::Watch(request) => matches!(request, changes::Request::Current(_)),
-            Operation::Keyspace(keyspace::Request::Write(_, command)) => command.waits_for_restore(),
-            _ => true,
+/// Returns the refusal of an operation that needs a primary, or a partition that is completely restored.
+pub fn refusal(node: &Node, records: &Records, operation: &Operation) -> Option<Refusal> {
+    let (refusal, role) = (records.refusal(node)?, records.partition()?.role());
+    let is_refused = match operation {
+        Operation::Standby(_) | Operation::ReadRestore | Operation::ListTxns { .. } | Operation::Check(_) => false,
+        Operation::Watch(request) => matches!(request, changes::Request::Current(_)),
+        _ if refusal != Refusal::Restoring => needs_primary(role, operation),
+        Operation::Restore(_) => false,
+        Operation::Keyspace(keyspace::Request::Write(_, command)) => command.waits_for_restore(),
+        _ => true,
+    };
+    is_refused.then_some(refusal)
+}
+
+/// Another store may have newer data, so only stale reads are served. The current keys of a standby can have a part of a point, so
+/// the edge reads them in the moment of the last one.
+fn needs_primary(role: &standby::Role, operation: &Operation) -> bool {
+    use keyspace::{Read, Request};
+    let is_former_primary = role.reason() != Some(standby::Reason::Joining);
+    let has_data = is_former_primary || role.point().is_some();
+    match operation {
+        Operation::Txn(txn::Command::Finish(_) | txn::Command::Probe(_)) | Operation::Usage(_) => false,
+        Operation::Keyspace(Request::List | Request::Read(_, Read::Status, _)) => false,
+        Operation::Moment(moment::Request::Change(moment::Command::End { .. })) => false,
+        Operation::Moment(moment::Request::Read(moment::Read::Get { .. } | moment::Read::Scan { .. })) => false,
+        Operation::Moment(_) => !has_data,
+        Operation::ReadTxn { .. } => !is_former_primary,
+        Operation::Get { consistency, .. } | Operation::Scan { consistency, .. } => {
+            !is_former_primary || *consistency != Consistency::Stale
         }
+        Operation::Keyspace(Request::Read(_, Read::Txn(_), consistency)) => {
+            !has_data || *consistency != Consistency::Stale
+        }
+        Operation::Keyspace(Request::Read(_, Read::Page(..) | Read::Values(..) | Read::Await(_), _)) => !has_data,
+        _ => true,
+    }
 }
 
 /// Returns the stored result if `operation` is a retry and this leader can serve reads. A retry needs no space, and

@@ -24,7 +24,7 @@ use crate::fetch::{Background, from_memory};
 use crate::group::LogPosition;
 use crate::map::{change, policy};
 use crate::partition::moment::{self, Response};
-use crate::partition::{Change, Command, Outcome, Rules, Write, check, keyspace, lock, txn};
+use crate::partition::{Change, Command, Outcome, Rules, Write, check, keyspace, lock, standby, txn};
 use crate::replica::error::Error;
 use crate::replica::leadership::Leadership;
 use crate::replica::node::{Node, Ready};
@@ -257,7 +257,7 @@ impl Requests {
             Command::Lock(lock::Command::Acquire(acquire)) => Duration::from_millis(acquire.wait_ms),
             _ => Duration::ZERO,
         };
-        if !matches!(command, Command::Moment(_) | Command::Restore(_) | Command::Check(_)) {
+        if !matches!(command, Command::Moment(_) | Command::Restore(_) | Command::Check(_) | Command::Standby(_)) {
             cx.round.pace.record_write();
         }
         let (command, shares) = self.add_finish_steps(node, cx.now, command);
@@ -508,7 +508,10 @@ impl Requests {
     /// Replies to the requests that waited for this entry, and unblocks others.
     pub fn entry_applied(&mut self, cx: &mut Context, node: &Node, records: &Records, entry: &AppliedEntry) {
         while let Some((proposal, outcome)) = self.proposals.pop_applied(entry.position) {
-            if !matches!(entry.result, Applied::Moment(_) | Applied::Restore(_) | Applied::Check(_)) {
+            if !matches!(
+                entry.result,
+                Applied::Moment(_) | Applied::Restore(_) | Applied::Check(_) | Applied::Standby(_)
+            ) {
                 cx.round.pace.answered(cx.now.since(proposal.content.since));
             }
             let reply = match outcome {
@@ -525,6 +528,11 @@ impl Requests {
         if let Applied::Lock(lock::Applied { ended, .. }) | Applied::Expired(ended) = &entry.result {
             let again = Reply::Refused(Refusal::NotLeader { leader: None });
             self.lock_waits.end(ended, &again, |request, reply| cx.round.reply(request, reply));
+        }
+        if let Applied::Standby(status) = &entry.result
+            && let Some(reason) = status.role.reason().filter(|_| !planted(Bug::ClosedStoreGrantsLocks))
+        {
+            cx.round.reply_to_all(self.lock_waits.drain(), &Reply::Refused(Refusal::NotPrimary(reason)));
         }
     }
 
@@ -558,6 +566,8 @@ impl Requests {
             Applied::Check(check::Applied::Requested(status)) => Reply::Check(status.clone()),
             Applied::Keyspace(applied) => replies::keyspace(node, applied.response.clone()),
             Applied::Restoring => Reply::Refused(Refusal::Restoring),
+            Applied::Standby(status) => Reply::Standby(standby::Response::Status(status.clone())),
+            Applied::NotPrimary(reason) => Reply::Refused(Refusal::NotPrimary(*reason)),
             _ => Reply::OutcomeUnknown(UnknownCause::SnapshotInstalled),
         })
     }

@@ -9,7 +9,7 @@ use crate::bugs::{Bug, planted};
 use crate::partition::keyspace::{self, Header, Output};
 use crate::partition::moment::{self, Read, Response};
 use crate::partition::usage::{self, Holds, MAX_HOLDS};
-use crate::partition::{Page, Partition, Scan, txn};
+use crate::partition::{Page, Partition, Scan, standby, txn};
 use crate::replica::error::Error;
 use crate::replica::leadership::Leadership;
 use crate::replica::node::Node;
@@ -102,6 +102,12 @@ impl<'a> Reader<'a> {
             Operation::Keyspace(request) => self.read_keyspace(request)?,
             Operation::Usage(request) => self.read_usage(request, txns)?,
             Operation::ReadRestore => Reply::Restore(partition.restore_status()),
+            Operation::Standby(standby::Request::Records { section, from }) => {
+                Reply::Standby(partition.standby_records(state, section, from)?)
+            }
+            Operation::Standby(_) => Reply::Standby(standby::Response::Status(
+                partition.standby_status(node.applied().index, clock_ms).into(),
+            )),
             Operation::Check(_) => Reply::Check(partition.check_status()),
             // The operation is for the other kind of group, so the sender has a different map.
             _ => Reply::Refused(Refusal::NoReplica),
@@ -134,7 +140,8 @@ impl<'a> Reader<'a> {
         };
         Ok(match read {
             Read::List => {
-                Reply::Moment(Response::Moments { clock_ms, moments: partition.moments_at(clock_ms).collect() })
+                let moments = partition.moments_at(clock_ms).filter(|moment| !moment.is_pinned());
+                Reply::Moment(Response::Moments { clock_ms, moments: moments.collect() })
             }
             Read::Get { id, key } => partition.get_in_moment(state, *id, key, clock_ms)?.map_or(gone, Reply::Get),
             Read::Scan { id, scan } => partition.scan_moment(state, *id, scan, clock_ms)?.map_or(gone, Reply::Scan),

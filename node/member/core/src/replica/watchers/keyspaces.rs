@@ -38,11 +38,11 @@ impl Watchers {
             self.of_keyspaces.push(caller, request);
             return Ok(());
         }
-        let reply = match records.partition() {
+        let reply = match (records.partition(), records.refusal(node)) {
             _ if waits => Reply::Refused(Refusal::Busy),
-            _ if records.is_restoring(node) => Reply::Refused(Refusal::Restoring),
-            Some(partition) => request.read(node, partition, cx.state, self.is_current(node, records, cx.now))?,
-            None => Reply::Refused(Refusal::NoReplica),
+            (_, Some(refusal)) => Reply::Refused(refusal),
+            (Some(partition), _) => request.read(node, partition, cx.state, self.is_current(node, records, cx.now))?,
+            (None, _) => Reply::Refused(Refusal::NoReplica),
         };
         cx.round.reply(caller.request, reply);
         Ok(())

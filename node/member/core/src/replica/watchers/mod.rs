@@ -77,9 +77,9 @@ impl Watchers {
     /// Moves the changes of the entry that was just applied to the history.
     pub fn record_changes(&mut self, node: &Node, records: &mut Records, entry: &AppliedEntry, round: &mut Round) {
         let position = entry.position;
-        let is_restore = entry.was_restoring || records.is_restoring(node);
+        let is_hidden = entry.hid_changes || records.hides_changes(node);
         let Some(partition) = records.partition_mut() else { return };
-        if is_restore {
+        if is_hidden {
             partition.take_changes(position.index).for_each(drop);
             return self.restart_history(node);
         }
@@ -177,8 +177,8 @@ impl Watchers {
         deadline: Instant,
         query: &mut ChangesQuery,
     ) -> Option<Reply> {
-        if records.is_restoring(node) {
-            return Some(Reply::Refused(Refusal::Restoring));
+        if let Some(refusal) = records.refusal(node) {
+            return Some(Reply::Refused(refusal));
         }
         let ChangesQuery { filter, after, max_bytes, waiter: member } = query;
         let read = history_read(node, records, now, *after, filter.values, *max_bytes);

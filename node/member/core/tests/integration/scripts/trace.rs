@@ -208,6 +208,7 @@ pub fn reply(reply: &Reply) -> String {
         }
         Reply::Watch(response) => super::watches::response(response),
         Reply::Moment(response) => super::backups::response(response),
+        Reply::Standby(response) => format!("{response:?}"),
         Reply::Restore(status) => super::backups::status(status),
         Reply::Keyspace(response) => super::keyspaces::response(response),
         Reply::Usage(_) | Reply::Slow(..) => format!("{reply:?}"),
@@ -333,6 +334,7 @@ fn partition_command(command: Command, clock_ms: u64) -> String {
         Command::Moment(command) => format!("{command:?}"),
         Command::Keyspace(name, command) => format!("{name}: {command:?}"),
         Command::Check(command) => format!("{command:?}"),
+        Command::Standby(command) => format!("{command:?}"),
         Command::Restore(command) => format!("{command:?}"),
         Command::Write(Write { key, change, .. }) => match change {
             Change::Put { value, .. } | Change::Update { value } => format!("{}={}", show(key.bytes()), show(&value)),

@@ -13,7 +13,7 @@ use crate::http::state::edge::Edge;
 use crate::router::Router;
 
 /// Number of partitions that get a request at the same time.
-const CONCURRENCY: usize = 256;
+pub(crate) const CONCURRENCY: usize = 256;
 
 /// Parses a query that can only have `timeout`.
 pub(crate) fn deadline<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Instant, Problem> {

@@ -71,11 +71,7 @@ pub(super) async fn write_rows<R: Router>(
     deadline: Instant,
 ) -> Result<Response, Problem> {
     let name = name.parse::<Name>().map_err(|error| query::invalid("keyspace", error))?;
-    let row = |record| match Entry::decode(record) {
-        Ok((_, Entry::Row(row))) if is_valid(&row) => Ok(row),
-        _ => Err(Problem::new(Kind::MalformedRequest, "a record is not a valid key or lease; nothing was changed")),
-    };
-    let rows = records.iter().map(row).collect::<Result<Vec<_>, _>>()?;
+    let rows = rows_of(records)?;
     if rows.iter().map(Row::bytes).sum::<usize>() > LIST_BYTES + MAX_VALUE_BYTES {
         edge.check_level(REQUEST_LIMITS_LEVEL, "a value of this size").await?;
     }
@@ -106,6 +102,15 @@ pub(super) async fn read_rows<R: Router>(
         Reply::Keyspace(_) => Err(conflict(&name, GONE)),
         reply => Err(problem_of(&reply)),
     }
+}
+
+/// Decodes and checks the records of keys and leases.
+pub(super) fn rows_of(records: &[Record]) -> Result<Vec<Row>, Problem> {
+    let row = |record| match Entry::decode(record) {
+        Ok((_, Entry::Row(row))) if is_valid(&row) => Ok(row),
+        _ => Err(Problem::new(Kind::MalformedRequest, "a record is not a valid key or lease; nothing was changed")),
+    };
+    records.iter().map(row).collect()
 }
 
 fn is_valid(row: &Row) -> bool {

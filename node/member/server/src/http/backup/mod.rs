@@ -1,4 +1,4 @@
-//! The routes of moments, backups and restores.
+//! The routes of moments, backups, restores and standbys.
 //!
 //! `annulus backup` coordinates a backup or a restore, and keeps its progress in the backup storage or in the partitions.
 //! So a member remembers nothing between these requests, and any member can serve each of them.
@@ -8,10 +8,13 @@ mod moments;
 mod parts;
 mod records;
 mod restore;
+mod role;
+mod role_records;
 mod shared;
 
 use annulus_api::route::Route;
 use annulus_core::partition::moment::MOMENT_LEVEL;
+use annulus_core::partition::standby::STANDBY_LEVEL;
 use annulus_http::{Problem, RequestBody, Response};
 use http::Method;
 use http::request::Parts;
@@ -27,7 +30,8 @@ pub(super) async fn handle<R: Router>(
     parts: &Parts,
     body: &mut RequestBody,
 ) -> Result<Response, Problem> {
-    edge.check_level(MOMENT_LEVEL, &format!("`{}`", route.path())).await?;
+    let level = if matches!(route, Route::AdminRole | Route::AdminRoleRecords) { STANDBY_LEVEL } else { MOMENT_LEVEL };
+    edge.check_level(level, &format!("`{}`", route.path())).await?;
     let (query, id) = (parts.uri.query(), || parse_id("id", route.parameter(parts.uri.path())));
     match (route, &parts.method) {
         (Route::Moments | Route::AdminMoments, &Method::POST) => moments::create(edge, query, body).await,
@@ -49,6 +53,10 @@ pub(super) async fn handle<R: Router>(
         (Route::AdminRestore, _) => restore::get(edge, query).await,
         (Route::AdminRestoreKeys, _) => restore::load(edge, query, body).await,
         (Route::AdminRestoreFinish, _) => restore::finish(edge, query, body).await,
+        (Route::AdminRole, &Method::POST) => role::change(edge, query, body).await,
+        (Route::AdminRole, _) => role::get(edge, query).await,
+        (Route::AdminRoleRecords, &Method::PUT) => role_records::write(edge, query, body).await,
+        (Route::AdminRoleRecords, _) => role_records::read(edge, query, body).await,
         _ => unreachable!("the route is not for backups"),
     }
 }

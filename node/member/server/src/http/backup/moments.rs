@@ -69,7 +69,10 @@ pub(super) async fn create<R: Router>(
         tracing::debug!(?failure, attempts, "an attempt at a moment has failed");
         interruptions += u32::from(failure == Failure::Interrupted);
         let delay = Duration::from_millis(rand::random_range(RETRY_DELAY_MS));
-        let is_final = matches!(failure, Failure::TooMany | Failure::Unavailable(Reply::Refused(Refusal::Restoring)));
+        let is_final = matches!(
+            failure,
+            Failure::TooMany | Failure::Unavailable(Reply::Refused(Refusal::Restoring | Refusal::NotPrimary(_)))
+        );
         if is_final || Instant::now() + delay >= deadline {
             return Err(failure_problem(&failure, max_moments));
         }
@@ -111,7 +114,7 @@ fn failure_problem(failure: &Failure, max_moments: u32) -> Problem {
         }
         Failure::Unavailable(reply @ Reply::Refused(_)) => return problem_of(reply),
         Failure::Unavailable(_) => "a partition lost its leader, or had an undecided transaction",
-        Failure::Interrupted => "the partitions did not pause at the same time",
+        Failure::Interrupted => "the partitions did not pause at the same time, or this standby was between two points",
     };
     Problem::temporary(
         Kind::TimedOut,

@@ -14,6 +14,7 @@ use annulus_api::backup::{self as api, Restore, RestoreBegin, RestoreFinish};
 use annulus_backup::format_time;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::Map;
 use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status};
 use annulus_http::response::empty;
 use annulus_http::{Kind, Problem, RequestBody, Response};
@@ -141,16 +142,7 @@ pub(super) async fn load<R: Router>(
     if let Some(name) = keyspace {
         return keyspace_loads::write_rows(edge, name, id, step, &records, deadline).await;
     }
-    let (map, mut lists) = (edge.map()?, BTreeMap::<PartitionId, Vec<Record>>::new());
-    for record in records {
-        if record.content.as_ref().is_some_and(|content| !(1..=MAX_VERSION).contains(&content.version)) {
-            return Err(Problem::new(Kind::MalformedRequest, format!("versions must be from 1 to {MAX_VERSION}")));
-        }
-        if record.content.as_ref().is_some_and(|content| content.value.len() > MAX_VALUE_BYTES) {
-            return Err(Problem::new(Kind::MalformedRequest, record::DecodeError.to_string()));
-        }
-        lists.entry(map.partition_of(record.key.bytes())).or_default().push(record);
-    }
+    let lists = by_partition(&*edge.map()?, records)?;
     try_join_all(lists.into_iter().map(|(partition, records)| async move {
         let operation = Operation::Restore(Command::Load { id, step, records });
         match submit_when_ready(edge, partition, operation, deadline).await {
@@ -161,6 +153,21 @@ pub(super) async fn load<R: Router>(
     }))
     .await?;
     Ok(empty(StatusCode::OK))
+}
+
+/// Checks the records of keys, and groups them.
+pub(super) fn by_partition(map: &Map, records: Vec<Record>) -> Result<BTreeMap<PartitionId, Vec<Record>>, Problem> {
+    let mut lists = BTreeMap::<PartitionId, Vec<Record>>::new();
+    for record in records {
+        if record.content.as_ref().is_some_and(|content| !(1..=MAX_VERSION).contains(&content.version)) {
+            return Err(Problem::new(Kind::MalformedRequest, format!("versions must be from 1 to {MAX_VERSION}")));
+        }
+        if record.content.as_ref().is_some_and(|content| content.value.len() > MAX_VALUE_BYTES) {
+            return Err(Problem::new(Kind::MalformedRequest, record::DecodeError.to_string()));
+        }
+        lists.entry(map.partition_of(record.key.bytes())).or_default().push(record);
+    }
+    Ok(lists)
 }
 
 /// Ends a restore whose keys are all loaded. The store then serves clients.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use annulus_access::{Can, Rights};
 use annulus_core::id::{ClusterId, GroupId};
-use annulus_core::lane::{Operation, Reply};
+use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{
@@ -168,7 +168,7 @@ impl<R: Router> Call<R> {
             request => self.send(request, self.timeout()).await?,
         };
         if let (Err(Failure::NoKeyspace), Some(request)) = (&response.result, copy) {
-            response = Box::pin(self.send_to_new_keyspace(request)).await?;
+            response = Box::pin(self.send_to_new_keyspace(request)).await?.unwrap_or(response);
         }
         if let Ok(Output::Txn(outcome)) = &response.result
             && let Some(view) = outcome.unfinished(&response.header)
@@ -230,7 +230,24 @@ impl<R: Router> Call<R> {
 
     async fn send(&self, request: Request, timeout: Duration) -> Result<keyspace::Response, Status> {
         let is_for_leader = !matches!(request, Request::Read(_, _, Consistency::Stale));
-        match self.edge.router.submit(self.group, Operation::Keyspace(request), timeout).await {
+        self.response_of(
+            self.edge.router.submit(self.group, Operation::Keyspace(request), timeout).await,
+            is_for_leader,
+        )
+    }
+
+    /// Sends a `serializable` read to the leader. A store that is not a primary accepts it only as a stale one.
+    async fn read_at_leader(&self, read: &Read) -> Result<keyspace::Response, Status> {
+        let request = |consistency| Request::Read(self.name.clone(), read.clone(), consistency);
+        let operation = Operation::Keyspace(request(Consistency::Linearizable));
+        match self.edge.router.submit(self.group, operation, self.timeout()).await {
+            Reply::Refused(Refusal::NotPrimary(_)) => self.send(request(Consistency::Stale), self.timeout()).await,
+            reply => self.response_of(reply, true),
+        }
+    }
+
+    fn response_of(&self, reply: Reply, is_for_leader: bool) -> Result<keyspace::Response, Status> {
+        match reply {
             Reply::Keyspace(response) => {
                 self.edge.resources.returned_revisions.note(self.identity, &response.header, is_for_leader);
                 Ok(response)
@@ -245,7 +262,7 @@ impl<R: Router> Call<R> {
         let request = |read: &Read, consistency| Request::Read(self.name.clone(), read.clone(), consistency);
         // Sidecars require a leader. Their applications may have seen revisions of other members.
         if self.requires_leader && !is_status {
-            return self.send(request(&read, Consistency::Linearizable), self.timeout()).await;
+            return self.read_at_leader(&read).await;
         }
         if (is_status || !revisions.get(self.identity).is_confirmed) && !self.is_leaderless() {
             let wait = OPTIONAL_LEADER_WAIT.min(self.timeout() / 2);
@@ -260,7 +277,7 @@ impl<R: Router> Call<R> {
         if is_status || State::from(&response.header) >= returned {
             return Ok(response);
         }
-        let response = self.send(request(&read, Consistency::Linearizable), self.timeout()).await?;
+        let response = self.read_at_leader(&read).await?;
         if State::from(&response.header) < returned {
             revisions.forget(self.identity, returned);
         }
@@ -277,19 +294,29 @@ impl<R: Router> Call<R> {
         errors::report(&self.edge, self.credentials.method, self.format, status)
     }
 
-    /// Repeats a request that had no effect, because the keyspace must be created or has not reached the replica.
-    async fn send_to_new_keyspace(&self, mut request: Request) -> Result<keyspace::Response, Status> {
+    /// Repeats a request that had no effect, because the keyspace must be created or has not reached the replica. Returns `None`
+    /// if the store is not a primary, and so can do neither.
+    async fn send_to_new_keyspace(&self, mut request: Request) -> Result<Option<keyspace::Response>, Status> {
+        let send = async |request| match self
+            .edge
+            .router
+            .submit(self.group, Operation::Keyspace(request), self.timeout())
+            .await
+        {
+            Reply::Refused(Refusal::NotPrimary(_)) => Ok(None),
+            reply => self.response_of(reply, true).map(Some),
+        };
         if self.creates {
-            let create = Request::Write(self.name.clone(), Command::Create(Settings::default()));
-            match self.send(create, self.timeout()).await?.result {
-                Ok(_) | Err(Failure::KeyspaceExists) => {}
-                Err(failure) => return Err(failure.into()),
+            let created = send(Request::Write(self.name.clone(), Command::Create(Settings::default()))).await?;
+            match created.map(|response| response.result) {
+                None | Some(Ok(_) | Err(Failure::KeyspaceExists)) => {}
+                Some(Err(failure)) => return Err(failure.into()),
             }
         }
         if let Request::Read(_, _, consistency) = &mut request {
             *consistency = Consistency::Linearizable;
         }
-        self.send(request, self.timeout()).await
+        send(request).await
     }
 
     async fn await_view(&self, view: View) -> Result<Output, Status> {

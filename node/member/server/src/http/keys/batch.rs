@@ -11,7 +11,6 @@ use annulus_access::Can;
 use annulus_api::Id;
 use annulus_api::batch::{Batch, BatchGet, BatchItem, BatchResult, BatchWrite};
 use annulus_core::id::GroupId;
-use annulus_core::lane::Operation;
 use annulus_core::partition::{Change, Condition, Key, Write};
 use annulus_http::batch::{self, Items};
 use annulus_http::{Exchange, Kind, Problem, RequestBody, Response};
@@ -29,6 +28,7 @@ use crate::http::protocol::condition::{Conditions, of_version};
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::json::{from_json, ttl_ms};
 use crate::http::protocol::{base64_field, query};
+use crate::http::reads::standby_reads;
 use crate::http::state::edge::Edge;
 use crate::router::{Router, timing};
 
@@ -110,7 +110,7 @@ impl<R: Router> Running<'_, R> {
         let (key, group) = self.key(Can::Read, get.key.take(), get.key_base64.take())?;
         let (consistency, timeout) = (query::consistency(get.consistency.as_deref())?, self.timeout(get.timeout_ms)?);
         let sampled = self.visit.is_sample().then(|| key.clone());
-        let reply = edge.router.submit(group, Operation::Get { key, consistency }, timeout).await;
+        let reply = standby_reads::get(&*edge.router, group, key, consistency, timeout).await;
         let item = kv::item_of(reply, self.visit, sampled)?;
         let result = BatchResult { version: Some(item.version), ttl_ms: item.ttl_ms, ..self.result(status) };
         Ok((status, batch::value_line(result, &item.value, get.max_value_bytes, &edge.resources.memory)?))

@@ -30,6 +30,7 @@ use crate::http::protocol::failure;
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::query::{self, Ttl};
 use crate::http::reads::moment_reads::moment_parameter;
+use crate::http::reads::standby_reads;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
 
@@ -67,7 +68,10 @@ async fn get<R: Router>(
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.conditions(parts)?;
     let sampled = visit.is_sample().then(|| key.clone());
-    let reply = edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await;
+    let reply = match moment {
+        None => standby_reads::get(&*edge.router, group, key, consistency, timeout).await,
+        Some(_) => edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await,
+    };
     found(edge, item_of(reply, visit, sampled)?, &conditions, parts.method == Method::HEAD)
 }
 

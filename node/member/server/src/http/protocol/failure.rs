@@ -2,6 +2,7 @@
 
 use annulus_core::lane::{Refusal, Reply};
 use annulus_core::partition::moment;
+use annulus_core::partition::standby::Reason;
 use annulus_http::{Kind, Problem};
 
 /// Converts a failure reply to a key request into a problem.
@@ -50,6 +51,7 @@ pub(crate) fn partition_problem(reply: &Reply, what: &str, remedy: &str) -> Prob
             "the disk of a member that must store this write is full; nothing was changed",
         ),
         Reply::Refused(Refusal::Restoring) => restoring(),
+        Reply::Refused(Refusal::NotPrimary(reason)) => not_primary(*reason),
         Reply::Moment(moment::Response::Gone) => moment_ended(),
         _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),
     }
@@ -67,4 +69,20 @@ pub(crate) fn restoring() -> Problem {
     let detail = "the store serves clients only after its restore has finished; if none is running, run `annulus backup restore` \
                   or `annulus backup cancel-restore`; nothing was changed";
     Problem::temporary(Kind::Restoring, detail)
+}
+
+fn not_primary(reason: Reason) -> Problem {
+    let detail = match reason {
+        Reason::Joining => {
+            let detail = "the store is a standby, and serves only stale reads after its first copy; use its primary, or run \
+                          `annulus standby promote`; nothing was changed";
+            return Problem::temporary(Kind::Standby, detail);
+        }
+        Reason::HandingOver => {
+            "it hands over to its standby; use that store after its promotion, or run `annulus standby hand-over --cancel`"
+        }
+        Reason::HandedOver => "it has handed over to its standby; use that store",
+        Reason::Replaced => "its standby was promoted without its last writes; use that store",
+    };
+    Problem::temporary(Kind::NotPrimary, format!("the store is no longer the primary: {detail}; nothing was changed"))
 }

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! base64url, no padding:  1 byte version = 1 │ 8 bytes checksum │ last name of the page
-//! checksum = first 8 bytes of SHA-256(listing ‖ cluster ‖ length of prefix (8 bytes, little-endian) ‖ prefix ‖ name)
+//! at a standby:           1 byte version = 2 │ 8 bytes checksum │ 8 bytes id of the point │ last name of the page
+//! checksum = first 8 bytes of SHA-256(listing ‖ cluster ‖ length of prefix (8 bytes, little-endian) ‖ prefix ‖ the rest)
 //! ```
 //!
 //! The checksum is not a secret. It detects truncated cursors, and cursors of another store, listing or prefix.
 
-use annulus_core::id::ClusterId;
+use annulus_core::id::{ClusterId, MomentId};
 use annulus_core::partition::MAX_KEY_BYTES;
 use annulus_http::{Kind, Problem};
 use base64::Engine;
@@ -16,24 +17,32 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 const VERSION: u8 = 1;
+const WITH_POINT: u8 = 2;
 
-/// Encodes the cursor of a page that ends with `last`.
-pub(super) fn write(listing: &str, cluster: ClusterId, prefix: &[u8], last: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(9 + last.len());
-    bytes.push(VERSION);
-    bytes.extend_from_slice(&checksum(listing, cluster, prefix, last));
-    bytes.extend_from_slice(last);
-    URL_SAFE_NO_PAD.encode(bytes)
+/// Encodes the cursor of a page that ends with `last`. `point` is that of a standby.
+pub(super) fn write(listing: &str, cluster: ClusterId, prefix: &[u8], last: &[u8], point: Option<MomentId>) -> String {
+    let rest: Vec<u8> = point.iter().flat_map(|id| id.0.to_le_bytes()).chain(last.iter().copied()).collect();
+    let version = if point.is_some() { WITH_POINT } else { VERSION };
+    URL_SAFE_NO_PAD.encode([&[version][..], &checksum(listing, cluster, prefix, &rest), &rest].concat())
 }
 
-/// Decodes a cursor into the last name of the previous page.
-pub(super) fn read(listing: &str, cluster: ClusterId, prefix: &[u8], cursor: &str) -> Result<Bytes, Problem> {
+/// Decodes a cursor into the last name of the previous page, and the point of a standby.
+pub(super) fn read(
+    listing: &str,
+    cluster: ClusterId,
+    prefix: &[u8],
+    cursor: &str,
+) -> Result<(Bytes, Option<MomentId>), Problem> {
     let last = URL_SAFE_NO_PAD.decode(cursor).ok().and_then(|bytes| {
         let (version, rest) = bytes.split_first()?;
-        let (sum, last) = rest.split_at_checked(8)?;
-        let ours = *version == VERSION && sum == checksum(listing, cluster, prefix, last);
+        let (sum, rest) = rest.split_at_checked(8)?;
+        let (point, last) = match *version {
+            VERSION => (None, rest),
+            WITH_POINT => rest.split_first_chunk().map(|(id, last)| (Some(MomentId(u64::from_le_bytes(*id))), last))?,
+            _ => return None,
+        };
         let fits = (1..=MAX_KEY_BYTES).contains(&last.len()) && last.starts_with(prefix);
-        (ours && fits).then(|| Bytes::copy_from_slice(last))
+        (sum == checksum(listing, cluster, prefix, rest) && fits).then(|| (Bytes::copy_from_slice(last), point))
     });
     last.ok_or_else(|| {
         let detail = "`cursor` was not issued by this store for this prefix; start again without a cursor";
@@ -61,20 +70,25 @@ mod tests {
     #[test]
     fn a_cursor_round_trips() {
         for last in [&b"a/1"[..], b"a/", &[b"a/".to_vec(), vec![0xff; 4094]].concat()] {
-            let cursor = write(KEYS, CLUSTER, b"a/", last);
-            assert_eq!(read(KEYS, CLUSTER, b"a/", &cursor).unwrap(), last);
+            for point in [None, Some(MomentId(6))] {
+                let cursor = write(KEYS, CLUSTER, b"a/", last, point);
+                assert_eq!(read(KEYS, CLUSTER, b"a/", &cursor).unwrap(), (Bytes::copy_from_slice(last), point));
+            }
         }
     }
 
     #[test]
     fn altered_truncated_and_foreign_cursors_are_rejected() {
-        let cursor = write(KEYS, CLUSTER, b"a/", b"a/1");
+        let cursor = write(KEYS, CLUSTER, b"a/", b"a/1", None);
         assert!(read(KEYS, CLUSTER, b"a", &cursor).is_err(), "another prefix");
         assert!(read(KEYS, CLUSTER, b"", &cursor).is_err(), "no prefix");
         assert!(read(KEYS, ClusterId([8; 16]), b"a/", &cursor).is_err(), "another store");
         assert!(read("annulus lock cursor", CLUSTER, b"a/", &cursor).is_err(), "another listing");
-        assert!(read(KEYS, CLUSTER, b"a/", &write(KEYS, CLUSTER, b"a/", b"b/1")).is_err(), "a key outside the prefix");
-        assert!(read(KEYS, CLUSTER, b"", &write(KEYS, CLUSTER, b"", b"")).is_err(), "no key");
+        assert!(
+            read(KEYS, CLUSTER, b"a/", &write(KEYS, CLUSTER, b"a/", b"b/1", None)).is_err(),
+            "a key outside the prefix"
+        );
+        assert!(read(KEYS, CLUSTER, b"", &write(KEYS, CLUSTER, b"", b"", None)).is_err(), "no key");
         for at in 0..cursor.len() {
             let mut forged = cursor.clone().into_bytes();
             forged[at] = if forged[at] == b'A' { b'B' } else { b'A' };

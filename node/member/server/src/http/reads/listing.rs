@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use annulus_access::Can;
 use annulus_clock::BootInstant;
 use annulus_core::changes::Space;
-use annulus_core::id::{GroupId, MemberId};
+use annulus_core::id::{GroupId, MemberId, MomentId};
 use annulus_core::listing::{self, Call, Content, Error, Host, Limits, Listing, Next, Query};
 use annulus_core::map::Map;
 use annulus_core::partition::Consistency;
+use annulus_core::partition::standby::STANDBY_LEVEL;
 use annulus_core::time;
 use annulus_http::{Kind, Problem, Reservation};
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use tokio::time::timeout;
 
 use super::cursor;
 use super::page::Page;
+use super::standby_reads::{ATTEMPTS, GONE, STANDBY, last_point};
 use crate::http::admission::caller::Caller;
 use crate::http::protocol::{failure, query};
 use crate::http::state::edge::Edge;
@@ -32,6 +34,8 @@ pub(crate) struct ListRequest<T> {
     /// The query has the parts of it that the caller may see.
     pub(crate) prefix: Bytes,
     pub(crate) query: Query,
+    /// The point of a standby that the previous page has read.
+    point: Option<MomentId>,
     deadline: Instant,
     content: PhantomData<T>,
 }
@@ -79,60 +83,99 @@ impl<T: Content> ListRequest<T> {
         let consistency = query::consistency(consistency)?;
         let deadline = Instant::now() + edge.timeout(timeout)?;
         let cluster = edge.map()?.cluster;
-        let after = cursor.map(|cursor| cursor::read(Self::CURSORS, cluster, &prefix, cursor)).transpose()?;
+        let cursor = cursor.map(|cursor| cursor::read(Self::CURSORS, cluster, &prefix, cursor)).transpose()?;
+        let (after, point) = cursor.unzip();
+        let point = point.flatten().filter(|_| T::SPACE == Space::Keys && consistency == Consistency::Stale);
         let query = Query { prefixes, after, limit, values: false, consistency, moment: None };
-        Ok(Self { prefix, query, deadline, content: PhantomData })
+        Ok(Self { prefix, query, point, deadline, content: PhantomData })
     }
 
     /// Reads the requested page.
     pub(crate) async fn page<R: Router>(&self, edge: &Edge<R>) -> Result<Page<T>, Problem> {
         let map = edge.map()?;
         let mut member = Member { router: &*edge.router, room: edge.resources.memory.reserve(0)? };
-        let listing::Page { items, more, positions } = self.run(edge, Arc::clone(&map), &mut member).await?;
+        let (listing::Page { items, more, positions }, point) = self.run_at_any_role(edge, &map, &mut member).await?;
         let last = items.last().filter(|_| more);
-        let cursor = last.map(|(last, _)| cursor::write(Self::CURSORS, map.cluster, &self.prefix, last));
+        let cursor = last.map(|(last, _)| cursor::write(Self::CURSORS, map.cluster, &self.prefix, last, point));
         let id = edge.resources.watches.id_of_listing(&*edge.router, &map, &positions).await;
         let scope = scope_of_listing(T::SPACE, &self.prefix, &self.query.prefixes);
         Ok(Page { items, cursor, id: format!("{}{scope}", String::from_utf8_lossy(&id)), room: member.room })
     }
 
+    /// Also returns the point that a stale listing has read at a standby.
+    async fn run_at_any_role<R: Router>(
+        &self,
+        edge: &Edge<R>,
+        map: &Arc<Map>,
+        host: &mut dyn Host,
+    ) -> Result<(listing::Page<T>, Option<MomentId>), Problem> {
+        let is_stale = T::SPACE == Space::Keys && self.query.consistency == Consistency::Stale;
+        if self.point.is_some() {
+            edge.check_level(STANDBY_LEVEL, "the cursor of a standby").await?;
+        }
+        let (mut query, mut point) =
+            (Query { moment: self.point.or(self.query.moment), ..self.query.clone() }, self.point);
+        for _ in 0..=ATTEMPTS {
+            match self.run(edge, query.clone(), Arc::clone(map), host).await {
+                Ok(page) => return Ok((page, point)),
+                Err(Error::Read(reply)) if *reply == GONE && self.point.is_some() => return Err(point_ended()),
+                Err(Error::Read(reply)) if is_stale && (*reply == STANDBY || *reply == GONE) => {}
+                Err(error) => return Err(Self::problem(edge, &error)),
+            }
+            point = last_point(&*edge.router, self.time_left()).await.map_err(|reply| failure::of_key(&reply))?;
+            (query.moment, query.consistency) = (point, Consistency::Linearizable);
+            host.shrink_to(0);
+        }
+        Err(Self::problem(edge, &Error::TimedOut))
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
+    fn problem<R>(edge: &Edge<R>, error: &Error) -> Problem {
+        match error {
+            Error::Read(reply) if T::SPACE == Space::Keys => failure::of_key(reply),
+            Error::Read(reply) => failure::of_lock(reply),
+            Error::OutOfOrder(_) | Error::InvalidName(_) => Problem::new(Kind::Internal, error.to_string()),
+            Error::NoMemory => edge.resources.memory.exhausted(),
+            Error::TimedOut | Error::PrefixesTimedOut | Error::Contended => {
+                Problem::temporary(Kind::TimedOut, error.to_string())
+            }
+        }
+    }
+
     async fn run<R: Router>(
         &self,
         edge: &Edge<R>,
+        query: Query,
         map: Arc<Map>,
         host: &mut dyn Host,
-    ) -> Result<listing::Page<T>, Problem> {
+    ) -> Result<listing::Page<T>, Error> {
         let (resources, started) = (&edge.resources, BootInstant::now());
         let now = || time::Instant(0) + started.elapsed();
-        let left = || self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        let problem = |error: Error| match error {
-            Error::Read(reply) if T::SPACE == Space::Keys => failure::of_key(&reply),
-            Error::Read(reply) => failure::of_lock(&reply),
-            Error::OutOfOrder(_) | Error::InvalidName(_) => Problem::new(Kind::Internal, error.to_string()),
-            Error::NoMemory => resources.memory.exhausted(),
-            Error::PrefixesTimedOut | Error::Contended => Problem::temporary(Kind::TimedOut, error.to_string()),
-        };
+        let left = || self.time_left();
         let limits = Limits {
             max_page_bytes: resources.limits.max_page_bytes,
             max_value_bytes: resources.limits.max_value_bytes,
         };
-        let listing = RefCell::new(Listing::new(self.query.clone(), limits, map, now(), now() + left()));
+        let listing = RefCell::new(Listing::new(query, limits, map, now(), now() + left()));
         let send = async |mut call: Call| {
             let permit = match call.reply_bytes {
-                Some(bytes) => Some(timeout(left(), resources.replies.take(bytes)).await.map_err(|_| timed_out())?),
+                Some(bytes) => Some(timeout(left(), resources.replies.take(bytes)).await.map_err(|_| Error::TimedOut)?),
                 None => None,
             };
-            let (group, operation) = listing.borrow().request(now(), &mut call).map_err(problem)?;
-            Ok::<_, Problem>((call, edge.router.submit(group, operation, left()).await, permit))
+            let (group, operation) = listing.borrow().request(now(), &mut call)?;
+            Ok::<_, Error>((call, edge.router.submit(group, operation, left()).await, permit))
         };
         let mut open = FuturesUnordered::new();
         loop {
-            let next = listing.borrow_mut().next(now(), host).map_err(problem)?;
+            let next = listing.borrow_mut().next(now(), host)?;
             match next {
                 Next::Call(call) => open.push(send(call)),
                 Next::Wait => {
                     let (call, reply, _permit) = open.next().await.expect("a listing waits only for open calls")?;
-                    listing.borrow_mut().on_reply(now(), call, reply, host).map_err(problem)?;
+                    listing.borrow_mut().on_reply(now(), call, reply, host)?;
                 }
                 Next::CancelCalls => open.clear(),
                 Next::Page(page) => return Ok(page),
@@ -141,6 +184,8 @@ impl<T: Content> ListRequest<T> {
     }
 }
 
-fn timed_out() -> Problem {
-    Problem::temporary(Kind::TimedOut, "the request timed out before all partitions were read; nothing was changed")
+fn point_ended() -> Problem {
+    let detail = "this standby no longer has the point of the first page; start again without a cursor, or list a moment from \
+                  `POST /v1/moments`";
+    Problem::new(Kind::MomentEnded, detail)
 }

@@ -4,3 +4,4 @@ mod cursor;
 pub(super) mod listing;
 pub(super) mod moment_reads;
 pub(super) mod page;
+pub(super) mod standby_reads;

@@ -1,6 +1,6 @@
 //! The feeds of one I/O thread, and the tasks that poll for them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use annulus_core::id::MemberId;
 use annulus_core::keyspace_watch::{Call, Feed, Limits, StreamId};
-use annulus_core::lane::{Operation, Reply};
+use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::keyspace::{Header, Name};
 use tokio::sync::Notify;
@@ -39,6 +39,8 @@ pub(crate) struct SharedFeed {
     pub(crate) clock: Clock,
     /// Time without a current replica after which streams end.
     pub(crate) patience: Duration,
+    /// Set while the store is not a primary. The streams then end.
+    pub(crate) refusal: Cell<Option<Refusal>>,
     member: MemberId,
 }
 
@@ -61,7 +63,14 @@ impl Feeds {
             Limits { recent_bytes: watches.recent_bytes / 2, poll_bytes: POLL_BYTES, batch_bytes: BATCH_BYTES };
         let feed = RefCell::new(Feed::new(&map_of(&**router), member, name.clone(), header, limits, clock.now()));
         let patience = watches.poll_timeout * STALLED_AFTER_POLLS;
-        let shared = Rc::new(SharedFeed { feed, streams: RefCell::default(), clock, patience, member });
+        let shared = Rc::new(SharedFeed {
+            feed,
+            streams: RefCell::default(),
+            clock,
+            patience,
+            refusal: Cell::new(None),
+            member,
+        });
         feeds.retain(|_, feed| feed.strong_count() > 0);
         feeds.insert(key, Rc::downgrade(&shared));
         client_tasks::spawn_shared(Rc::clone(&shared).poll(Rc::clone(router), Arc::clone(resources)));
@@ -88,6 +97,10 @@ impl SharedFeed {
             let map = map_of(&*router);
             let call = self.feed.borrow_mut().poll(&map);
             let reply = send(&*router, call, timeout).await;
+            self.refusal.set(match reply {
+                Reply::Refused(refusal @ Refusal::NotPrimary(_)) => Some(refusal),
+                _ => None,
+            });
             let (continues, stalled) = {
                 let (mut feed, now) = (self.feed.borrow_mut(), self.clock.now());
                 let before = feed.recent_bytes();
@@ -100,7 +113,7 @@ impl SharedFeed {
                 (continues, feed.stalled_for(now))
             };
             self.wake();
-            if stalled > self.patience || self.is_leaving(&*router, &resources, &map) {
+            if stalled > self.patience || self.refusal.get().is_some() || self.is_leaving(&*router, &resources, &map) {
                 self.streams.borrow().values().for_each(|wake| wake.notify_one());
             }
             match continues {

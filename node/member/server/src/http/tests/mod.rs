@@ -215,6 +215,7 @@ impl Router for Fake {
             | Operation::Watch(_)
             | Operation::Moment(_)
             | Operation::Restore(_)
+            | Operation::Standby(_)
             | Operation::Check(_)
             | Operation::Keyspace(_)
             | Operation::ScanMany { .. }

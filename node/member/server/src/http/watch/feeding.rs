@@ -190,7 +190,7 @@ impl<R: Router> Feeding<R> {
             if all_are_due {
                 sleeper.progress_at = now;
             }
-            if must_check || !stalled.is_empty() || feed.is_restoring() || sleeper.progress_at <= now {
+            if must_check || !stalled.is_empty() || feed.is_refused() || sleeper.progress_at <= now {
                 sleeper.wake.notify_one();
             }
         }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_core::lane::Reply;
 use annulus_core::map::Map;
 use annulus_core::recovery::Rejection;
 use annulus_core::watch::{Call, Event, EventKind, Next, ResetReason, Start, Watch};
@@ -169,8 +170,8 @@ impl<R: Router> Session<R> {
         let mut end = is_leaving(&self.subscription.shared, &self.resources, &map).then(stopping);
         let Subscription { shared, watch, .. } = &mut self.subscription;
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
-        if watch.awaits_restore(feed) {
-            return Err(failure::restoring());
+        if let Some(refusal) = watch.refusal(feed) {
+            return Err(failure::of_key(&Reply::Refused(refusal)));
         }
         // A new watch also gets this time, because its other partitions may work.
         let patience = self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS;

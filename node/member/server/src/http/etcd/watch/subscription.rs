@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::http::etcd::call::Call;
+use crate::http::etcd::errors;
 use crate::http::state::keyspace_feeds::{BATCH_BYTES, SharedFeed, map_of, send};
 use crate::router::Router;
 
@@ -84,6 +85,9 @@ impl<R: Router> Subscription<R> {
         let (edge, now) = (&self.call.edge, self.shared.clock.now());
         if self.shared.is_leaving(&*edge.router, &edge.resources, &map_of(&*edge.router)) {
             return Err(Status::STOPPED);
+        }
+        if let Some(refusal) = self.shared.refusal.get() {
+            return Err(errors::of_reply(&edge.resources, &Reply::Refused(refusal)));
         }
         let stalled = self.shared.feed.borrow().stalled_for(now).min(now.since(self.started));
         if stalled > self.shared.patience { Err(no_leader(&self.call)) } else { Ok(()) }
