@@ -19,17 +19,18 @@ pub(crate) fn create(root: &Path) -> io::Result<()> {
     File::open(root.join(".."))?.sync_all()
 }
 
-/// Appends the files below `root/folder`, up to the depth that a repository has.
-pub(crate) fn list(root: &Path, folder: &str, objects: &mut Vec<Object>) -> io::Result<()> {
+/// Appends the files below `root/folder/start*`, up to the depth that a repository has.
+pub(crate) fn list(root: &Path, folder: &str, start: &str, objects: &mut Vec<Object>) -> io::Result<()> {
     let Some(entries) = if_exists(fs::read_dir(root.join(folder)))? else { return Ok(()) };
     for entry in entries {
-        let Some(entry) = if_exists(entry)? else { continue };
+        let entry = if_exists(entry)?.filter(|entry| entry.file_name().to_string_lossy().starts_with(start));
+        let Some(entry) = entry else { continue };
         let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
         match if_exists(fs::metadata(entry.path()))? {
             Some(metadata) if metadata.is_file() => {
                 objects.push(Object { name, bytes: metadata.len(), written_s: None })
             }
-            Some(metadata) if metadata.is_dir() && !folder.contains('/') => list(root, &name, objects)?,
+            Some(metadata) if metadata.is_dir() && !folder.contains('/') => list(root, &name, "", objects)?,
             _ => {}
         }
     }

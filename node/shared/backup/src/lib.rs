@@ -9,6 +9,7 @@
 //! restore   resolve ─▶ read_step 0, 1, 2 …, or read_prefix
 //!           keyspaces ─▶ read_keyspace_step 0, 1, 2 …
 //! read      resolve ─▶ find_keyspace, if needed ─▶ get or scan
+//! standby   Tail::next ─▶ the keyspaces, changes and records of an Advance
 //! ```
 //!
 //! The futures need a Tokio runtime and are not `Send`. They hash and compress on the caller's thread.
@@ -21,6 +22,7 @@
 //!   old to block a restore.
 //! - The versions of a store decide which of its points is the newest, because a clock may have been wrong.
 
+mod advance;
 mod catalog;
 mod chain;
 mod chunks;
@@ -45,10 +47,12 @@ mod part;
 mod repository;
 mod resolve;
 mod restore;
+mod roles;
 mod scan;
 mod sorter;
 mod storage;
 mod surprise;
+mod tail;
 mod time;
 mod transport;
 mod upload;
@@ -56,6 +60,7 @@ mod url;
 mod verify;
 mod versions;
 
+pub use crate::advance::{Advance, Cause, ChangedKeyspace, Changes, Position};
 pub use crate::counts::logical_bytes;
 pub use crate::error::Error;
 pub use crate::item::{Item, Revisions, Scope};
@@ -67,6 +72,9 @@ pub use crate::model::{
 };
 pub use crate::names::check_name;
 pub use crate::repository::Repository;
+pub use crate::roles::{Promotion, RoleEntry, RoleEvent, RoleLog};
 pub use crate::scan::Scan;
 pub use crate::surprise::Surprise;
+pub use crate::tail::{Tail, Wanted};
 pub use crate::time::format_time;
+pub use crate::versions::estimate_version;

@@ -30,6 +30,17 @@ impl Moment {
         self.partitions.iter().map(|partition| u64::from(partition.keyspaces)).sum()
     }
 
+    /// Returns the highest version of any partition.
+    pub fn highest_version(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.highest_version).max().unwrap_or(0)
+    }
+
+    /// Whether each partition has a higher version than this list gives it.
+    pub fn is_after(&self, versions: &[u64]) -> bool {
+        let is_higher = |(partition, version): (&PartitionState, &u64)| partition.highest_version > *version;
+        self.partitions.len() == versions.len() && self.partitions.iter().zip(versions).all(is_higher)
+    }
+
     /// Returns a value that orders the moments of one store without a clock. Each moment raises the version of every
     /// partition.
     pub(crate) fn order(&self) -> (u128, u64) {

@@ -9,6 +9,7 @@ pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DATA: &str = "data";
 pub(crate) const MARKS: &str = "marks";
 pub(crate) const RESTORES: &str = "restores";
+pub(crate) const ROLES: &str = "roles";
 
 const MAX_NAME_BYTES: usize = 253;
 
@@ -47,6 +48,20 @@ pub(crate) fn new_pack(id: &str, partition: u32) -> String {
 
 pub(crate) fn mark(chain: &str, number: u64, time_ms: u64) -> String {
     format!("{MARKS}/{chain}/{number:010}-{time_ms}.mark")
+}
+
+/// Returns the folder of a chain, and the start of the names of the marks from `hundreds * 100` to the next hundred.
+pub(crate) fn hundred_marks(chain: &str, hundreds: u64) -> (String, String) {
+    (format!("{MARKS}/{chain}"), format!("{hundreds:08}"))
+}
+
+pub(crate) fn role(number: u64) -> String {
+    format!("{ROLES}/{number:010}.role")
+}
+
+/// Returns the number of an entry in the log of switchovers.
+pub(crate) fn parse_role(object: &str) -> Option<u64> {
+    object.strip_prefix(ROLES)?.strip_prefix('/')?.strip_suffix(".role")?.parse().ok()
 }
 
 pub(crate) fn restore(version: u64, time_ms: u64) -> String {

@@ -131,7 +131,7 @@ impl Repository {
         Ok(of_stores.into_values().max_by_key(|(_, candidate)| candidate.time_ms))
     }
 
-    async fn point(&self, backup: Backup, marks: Vec<Mark>) -> Result<Point, Error> {
+    pub(crate) async fn point(&self, backup: Backup, marks: Vec<Mark>) -> Result<Point, Error> {
         let mut moment = backup.moment.clone();
         if let (Some(position), Some(last)) = (&backup.chain, marks.last()) {
             moment = MarkReader::open(self, &position.chain, *last, Some(backup.moment.partitions.len())).await?.moment;

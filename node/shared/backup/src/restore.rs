@@ -269,7 +269,7 @@ impl Lists<'_> {
     }
 }
 
-fn key_hash(record: &Record) -> [u8; 16] {
+pub(crate) fn key_hash(record: &Record) -> [u8; 16] {
     *sha256(&[record.key.bytes()]).first_chunk().expect("a hash has 32 bytes")
 }
 

@@ -151,11 +151,16 @@ impl Storage {
 
     /// Returns the objects below a folder, sorted by name. On a disk, this includes unfinished files.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Object>, Error> {
+        self.list_starting(prefix, "").await
+    }
+
+    /// Like [`Self::list`], but only the names with this start inside the folder.
+    pub(crate) async fn list_starting(&self, prefix: &str, start: &str) -> Result<Vec<Object>, Error> {
         let mut objects = match &self.backend {
-            Backend::Bucket(bucket) => self.list_pages(bucket.as_ref(), prefix).await?,
+            Backend::Bucket(bucket) => self.list_pages(bucket.as_ref(), prefix, start).await?,
             Backend::Folder(root) => {
-                let (root, name, mut objects) = (root.clone(), prefix.to_owned(), Vec::new());
-                self.on_disk(prefix, move || folder::list(&root, &name, &mut objects).map(|()| objects)).await?
+                let (root, name, start, mut objects) = (root.clone(), prefix.to_owned(), start.to_owned(), Vec::new());
+                self.on_disk(prefix, move || folder::list(&root, &name, &start, &mut objects).map(|()| objects)).await?
             }
         };
         objects.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -187,13 +192,14 @@ impl Storage {
     }
 
     /// Retries each page separately, so that a long listing ends even if failures are frequent.
-    async fn list_pages(&self, bucket: &dyn Bucket, prefix: &str) -> Result<Vec<Object>, Error> {
-        let start = format!("{}/", self.path(prefix));
+    async fn list_pages(&self, bucket: &dyn Bucket, prefix: &str, start: &str) -> Result<Vec<Object>, Error> {
+        let folder = format!("{}/", self.path(prefix));
+        let start = format!("{folder}{start}");
         let (mut objects, mut options) = (Vec::new(), PaginatedListOptions::default());
         loop {
             let page = self.retry(prefix, &|| bucket.list_paginated(Some(&start), options.clone())).await?;
             for entry in page.result.objects {
-                let name = entry.location.as_ref().strip_prefix(&start);
+                let name = entry.location.as_ref().strip_prefix(&folder);
                 let (bytes, written_s) = (entry.size, Some(entry.last_modified.timestamp()));
                 objects.extend(name.map(|name| Object { name: format!("{prefix}/{name}"), bytes, written_s }));
             }

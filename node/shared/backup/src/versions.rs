@@ -5,7 +5,7 @@
 //! clock is wrong, and the clock is enough if a restore can't write its record.
 
 use crate::error::Error;
-use crate::model::{Moment, Point};
+use crate::model::Point;
 use crate::names::{self, RESTORES};
 use crate::repository::Repository;
 
@@ -20,32 +20,42 @@ const MAX_FLOOR: u64 = (1 << 52) - (1 << 48);
 impl Point {
     /// Returns a version that the original store has not reached by `now_ms`.
     pub fn version_floor(&self, now_ms: u64) -> u64 {
-        estimate(self.highest_version, self.time_ms, now_ms).max(self.highest_version)
+        estimate_version(self.highest_version, self.time_ms, now_ms).max(self.highest_version)
     }
 }
 
 impl Repository {
     /// Like [`Point::version_floor`], but also for the stores of all other backups, and for those of earlier restores.
     pub async fn version_floor(&self, point: &Point, now_ms: u64) -> Result<u64, Error> {
+        Ok(self.floor_of_all(now_ms).await?.max(point.version_floor(now_ms)))
+    }
+
+    /// Returns a version that the stores of all backups, restores and promotions have not reached by `now_ms`.
+    pub async fn floor_of_all(&self, now_ms: u64) -> Result<u64, Error> {
         let (objects, catalog) = (self.storage.list(RESTORES).await?, self.catalog().await?);
         let restores = objects.iter().filter_map(|object| names::parse_restore(&object.name));
-        let highest = |moment: &Moment| moment.partitions.iter().map(|it| it.highest_version).max().unwrap_or(0);
-        let backups = catalog.complete.iter().map(|backup| (highest(&backup.moment), backup.moment.time_ms));
+        let backups = catalog.complete.iter().map(|backup| (backup.moment.highest_version(), backup.moment.time_ms));
         Ok(restores
             .chain(backups)
-            .map(|(version, time_ms)| estimate(version, time_ms, now_ms))
-            .fold(point.version_floor(now_ms), u64::max))
+            .map(|(version, time_ms)| estimate_version(version, time_ms, now_ms))
+            .fold(0, u64::max))
     }
 
     /// Records that a store starts above this floor.
     pub async fn record_restore(&self, point: &Point, floor: u64, now_ms: u64) -> Result<(), Error> {
+        self.record_floor(&point.backup.name, point.time_ms, floor, now_ms).await
+    }
+
+    /// Like [`Self::record_restore`], for the point at `time_ms` of a backup or a chain with this name.
+    pub async fn record_floor(&self, name: &str, time_ms: u64, floor: u64, now_ms: u64) -> Result<(), Error> {
         let codec = self.codec(names::restore(floor.saturating_add(GAP), now_ms));
-        let description = serde_json::json!({"name": point.backup.name, "time_ms": point.time_ms});
+        let description = serde_json::json!({"name": name, "time_ms": time_ms});
         self.storage.put_if_absent(&codec.name, codec.encode_json(&description).into()).await
     }
 }
 
-fn estimate(version: u64, time_ms: u64, now_ms: u64) -> u64 {
+/// Returns a version that a store has not reached by `now_ms`, if it had `version` at `time_ms`.
+pub fn estimate_version(version: u64, time_ms: u64, now_ms: u64) -> u64 {
     let elapsed_ms = now_ms.saturating_sub(time_ms).min(MAX_ELAPSED_MS);
     version.saturating_add(elapsed_ms * VERSIONS_PER_MS + GAP).min(MAX_FLOOR)
 }
