@@ -1,7 +1,5 @@
 //! `annulus touch`, and `annulus delete --prefix`.
 
-use std::io::{self, BufRead, IsTerminal, Write};
-
 use annulus_client::{Client, Scan};
 use annulus_command::exit::Failure;
 use annulus_command::input::{self, NewTtl};
@@ -10,6 +8,7 @@ use annulus_command::{eprintln, troubleshooting};
 use serde_json::json;
 
 use crate::args;
+use crate::confirm::confirmed;
 use crate::interrupt::unless_interrupted;
 use crate::key_output::{object, print, print_status};
 
@@ -54,7 +53,7 @@ pub(crate) async fn delete_prefix(arguments: args::Delete) -> Result<(), Failure
         if count == 0 {
             return Err(Failure::Refused(format!("not found: no key begins with `{name}`")));
         }
-        if !confirmed(&format!("Delete {} that begin with `{name}`?", keys(count)))? {
+        if !confirmed(&format!("Delete {} that begin with `{name}`?", keys(count)), "Nothing was deleted.")? {
             return Err(Failure::Refused("nothing was deleted".to_owned()));
         }
     }
@@ -93,18 +92,4 @@ async fn count(client: &Client, prefix: &[u8]) -> Result<u64, Failure> {
         count += page.entries.len() as u64;
     }
     Ok(count)
-}
-
-/// Prompts for confirmation. Without a terminal, `--yes` is required.
-fn confirmed(question: &str) -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(Failure::Usage(format!(
-            "{question} Add --yes to confirm without a terminal. Nothing was deleted."
-        )));
-    }
-    let mut out = io::stderr().lock();
-    write!(out, "{question} [y/N] ").and_then(|()| out.flush())?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

@@ -11,6 +11,7 @@ mod args;
 mod backup;
 mod bulk;
 mod check;
+mod confirm;
 mod data;
 mod export;
 mod history;
@@ -32,6 +33,7 @@ mod ring;
 mod sidecar;
 mod sidecar_etcd;
 mod status;
+mod status_role;
 mod txn;
 mod watch;
 
@@ -74,6 +76,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Export(export) => block_on(export::export(export)),
         Command::Import(import) => block_on(import::import(import)),
         Command::Backup(backup) => block_on(backup::run(backup.command)),
+        Command::Standby(standby) => block_on(backup::standby::run(standby.command)),
         Command::Lock(lock) => block_on(lock::lock(lock)),
         Command::Elect(elect) => block_on(lock::elect(elect)),
         Command::Locks(locks) => block_on(lock::list(locks)),

@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use annulus_api::role::RoleState;
 use annulus_client::admin::Admin;
 use annulus_client::backup::{Restore, Stage};
 use annulus_client::keyspaces::List;
@@ -19,7 +20,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::args;
+use crate::{args, status_role};
 
 /// Disk usage at which a warning is printed. Matches the `DiskPressure` condition of a StorageCluster.
 const DISK_PRESSURE_PERCENT: u64 = 80;
@@ -53,6 +54,14 @@ impl Health {
     }
 }
 
+/// The state that only the partitions know. A field is also `None` if they did not respond.
+#[derive(Default)]
+struct Partitions {
+    restore: Option<Restore>,
+    keyspaces: Option<List>,
+    role: Option<RoleState>,
+}
+
 /// Runs `annulus status`.
 pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
@@ -63,19 +72,19 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let findings = findings.recent(unix_time());
     replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
-    let (restore, keyspaces) = match admin(&client, &ring, &findings).await {
-        Some(admin) => tokio::join!(unfinished_restore(&admin), async { admin.keyspaces().await.ok() }),
-        None => (None, None),
-    };
+    let mut partitions = Partitions::default();
+    if let Some(admin) = admin(&client, &ring, &findings).await {
+        let (restore, keyspaces, role) = tokio::join!(unfinished_restore(&admin), admin.keyspaces(), admin.role(false));
+        partitions = Partitions { restore, keyspaces: keyspaces.ok(), role: role.ok() };
+    }
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
-        Format::Json => {
-            write_json(&mut out, &ring, &health, &security, &findings, restore.as_ref(), keyspaces.as_ref())?
-        }
-        Format::Text => write_text(&mut out, &ring, &health, &security, &findings, keyspaces.as_ref())?,
+        Format::Json => write_json(&mut out, &ring, &health, &security, &findings, &partitions)?,
+        Format::Text => write_text(&mut out, &ring, &health, &security, &findings, &partitions)?,
     }
     out.flush()?;
-    if let Some(restore) = &restore {
+    partitions.role.as_ref().map_or(Ok(()), status_role::check)?;
+    if let Some(restore) = &partitions.restore {
         return Err(Failure::Unavailable(describe_restore(restore)).see("restoring"));
     }
     if let Some(problem) = blocked_writes(&ring, &health) {
@@ -241,8 +250,9 @@ fn write_text(
     health: &[Health],
     security: &Reports,
     findings: &Findings,
-    keyspaces: Option<&List>,
+    Partitions { keyspaces, role, .. }: &Partitions,
 ) -> io::Result<()> {
+    let keyspaces = keyspaces.as_ref();
     let partitions = ring.partitions();
     let (leaderless, unknown) = (ring.leaderless(), ring.unknown_leaders());
     let led = partitions as usize - leaderless - unknown;
@@ -252,6 +262,9 @@ fn write_text(
         "cluster {}, epoch {}, {led} of {partitions} partitions have a leader{unknown}",
         ring.cluster, ring.epoch
     )?;
+    if let Some(line) = role.as_ref().and_then(status_role::line) {
+        writeln!(out, "{line}")?;
+    }
     let yes = |is: bool| if is { "yes" } else { "NO" }.to_owned();
     let rows = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
         let leads = ring::led(ring, member).to_string();
@@ -348,11 +361,10 @@ fn write_json(
     health: &[Health],
     security: &Reports,
     findings: &Findings,
-    restore: Option<&Restore>,
-    keyspaces: Option<&List>,
+    Partitions { restore, keyspaces, role }: &Partitions,
 ) -> io::Result<()> {
-    let full_keyspaces = keyspaces.map(|list| keyspaces::nearly_full(list).collect::<Vec<_>>());
-    let restore = restore.map(|restore| {
+    let full_keyspaces = keyspaces.as_ref().map(|list| keyspaces::nearly_full(list).collect::<Vec<_>>());
+    let restore = restore.as_ref().map(|restore| {
         let time = annulus_backup::format_time(restore.time_ms);
         json!({"time": time, "bytes": restore.bytes, "cancelling": restore.stage == Stage::Cancelling})
     });
@@ -369,6 +381,7 @@ fn write_json(
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
         "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(), "unfinished_restore": restore,
+        "role": role.as_ref().map(status_role::to_json),
         "nearly_full_keyspaces": full_keyspaces, "faults": known_faults(ring, health),
         "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
@@ -406,8 +419,10 @@ mod tests {
             let disk = Some(Disk { free_bytes, total_bytes });
             let health = [Health { alive: true, ready: true, disk, ..Health::default() }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None, None).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
+                .unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
+                .unwrap();
             let text = String::from_utf8(text).unwrap();
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
@@ -452,7 +467,7 @@ mod tests {
         let reports = [Presence::Denied, Presence::Denied, Presence::Silent("refused".to_owned())];
         let (findings, mut text) =
             (Findings(reports.map(|presence| Report { presence, ..Report::default() }).into()), Vec::new());
-        write_text(&mut text, &ring.unwrap(), &health, &Reports::default(), &findings, None).unwrap();
+        write_text(&mut text, &ring.unwrap(), &health, &Reports::default(), &findings, &Partitions::default()).unwrap();
         let text = String::from_utf8(text).unwrap();
         assert!(text.contains("against failures. Start node-3."), "{text}");
         assert!(text.contains("damage are shown only with the right `admin`"), "{text}");
@@ -471,8 +486,10 @@ mod tests {
             let ring = ring(&leaders);
             let health = [Health { alive: true, ready: true, ..Health::default() }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None, None).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
+                .unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
+                .unwrap();
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));

@@ -24,7 +24,7 @@ use crate::verdict::Safety;
 use crate::wire;
 
 /// The `timeout` of requests that wait for all partitions, or for the rate limit.
-const TIMEOUT: &str = "timeout=20s";
+pub(crate) const TIMEOUT: &str = "timeout=20s";
 
 /// A moment, with the state of each partition.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -240,7 +240,8 @@ impl Admin {
         let RecordsRequest { moment, since, partition, from } = request;
         let path = Route::AdminKeyspaceRecords.path_with(moment);
         let earlier = since.map(|since| format!("&since={since}")).unwrap_or_default();
-        let body = self.post_bytes(&format!("{path}?partition={partition}{earlier}"), from.into()).await?;
+        let body =
+            self.send_bytes(Method::POST, &format!("{path}?partition={partition}{earlier}"), from.into()).await?;
         let (records, next) = record::decode_page(body).map_err(unexpected)?;
         Ok((records, next.map(|from| RecordsRequest { moment, since, partition, from })))
     }
@@ -309,7 +310,7 @@ impl Admin {
     /// Writes records of a restore. All records of earlier steps must be written, and a step has each key at most once.
     pub async fn restore_keys(&self, id: u64, step: u64, records: &[Record]) -> Result<()> {
         let path = format!("{}?id={id}&step={step}", Route::AdminRestoreKeys.path());
-        self.post_bytes(&path, record::encode(records)).await.map(drop)
+        self.send_bytes(Method::POST, &path, record::encode(records)).await.map(drop)
     }
 
     /// Starts to load a keyspace, or returns the load that was started with the same `restore`. That is the id of the store's
@@ -348,14 +349,14 @@ impl Admin {
     /// Writes keys and leases into the load with this id. The rules of [`Admin::restore_keys`] apply.
     pub async fn load_keyspace_rows(&self, name: &str, id: u64, step: u64, rows: &[Record]) -> Result<()> {
         let path = format!("{}?keyspace={}&id={id}&step={step}", Route::AdminRestoreKeys.path(), keyspace_name(name)?);
-        self.post_bytes(&path, record::encode(rows)).await.map(drop)
+        self.send_bytes(Method::POST, &path, record::encode(rows)).await.map(drop)
     }
 
     /// Returns a page of the keys and leases in the load with this id, and the start of the next page. The first page has an
     /// empty start.
     pub async fn loaded_keyspace_rows(&self, name: &str, id: u64, from: &str) -> Result<(Vec<Record>, Option<String>)> {
         let path = format!("{}?id={id}", Route::AdminLoadedRecords.path_with(keyspace_name(name)?));
-        record::decode_page(self.post_bytes(&path, from.to_owned().into()).await?).map_err(unexpected)
+        record::decode_page(self.send_bytes(Method::POST, &path, from.to_owned().into()).await?).map_err(unexpected)
     }
 
     /// Verifies a load against the tally of its backup. Except in [`LoadMode::Store`], the keyspace then serves, with a revision
@@ -379,8 +380,8 @@ impl Admin {
     }
 
     /// Sends a binary body to a path that has a query. Returns the body of the response.
-    async fn post_bytes(&self, path: &str, body: Bytes) -> Result<Bytes> {
-        let mut message = self.message(Method::POST, &format!("{path}&{TIMEOUT}"), Bytes::new())?;
+    pub(crate) async fn send_bytes(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+        let mut message = self.message(method, &format!("{path}&{TIMEOUT}"), Bytes::new())?;
         message.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         message.body = body;
         Ok(self.run(message, Safety::Read).await?.body)
@@ -398,12 +399,12 @@ impl Admin {
     }
 
     /// Sends a request that is as safe to repeat as a read.
-    async fn repeat<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T> {
+    pub(crate) async fn repeat<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T> {
         read(&self.run(self.message(method, &format!("{path}?{TIMEOUT}"), body)?, Safety::Read).await?)
     }
 }
 
-fn keyspace_name(name: &str) -> Result<Name> {
+pub(crate) fn keyspace_name(name: &str) -> Result<Name> {
     name.parse::<Name>().map_err(|error| invalid("keyspace", name, &error.to_string()))
 }
 
@@ -411,7 +412,7 @@ fn load_path(name: &str) -> Result<String> {
     Ok(Route::AdminRestoreKeyspace.path_with(keyspace_name(name)?))
 }
 
-fn unexpected(error: impl ToString) -> Error {
+pub(crate) fn unexpected(error: impl ToString) -> Error {
     Error::UnexpectedAnswer { reason: error.to_string() }
 }
 

@@ -130,6 +130,16 @@ impl Error {
         matches!(self, Self::Unavailable { reason, .. } if reason.contains(RESTORING))
     }
 
+    /// Whether the store is a standby, which serves only stale reads.
+    pub fn is_standby(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason.contains(STANDBY))
+    }
+
+    /// Whether the store has stopped its writes for a switchover, or because its standby was promoted.
+    pub fn is_former_primary(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason.contains(FORMER_PRIMARY))
+    }
+
     /// Returns a stable, machine-readable name for the kind of error.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -162,6 +172,9 @@ pub(crate) const TLS_FAILED: &str = "TLS failed: ";
 const DISK_FULL: &str = "HTTP status 507";
 /// Substring of the reason if a restore is unfinished.
 const RESTORING: &str = "only after its restore has finished";
+/// Substrings of the reason if the store is not a primary.
+const STANDBY: &str = "the store is a standby";
+const FORMER_PRIMARY: &str = "the store is no longer the primary";
 /// Substring of the reason if partitions have no leader.
 pub(crate) const NO_LEADER: &str = " no leader";
 

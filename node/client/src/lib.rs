@@ -89,6 +89,8 @@ mod ring;
 mod scan;
 #[cfg(feature = "sidecar")]
 pub mod sidecar;
+#[cfg(feature = "admin")]
+pub mod standby;
 mod text;
 #[cfg(feature = "tls")]
 mod tls;

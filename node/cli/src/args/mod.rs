@@ -6,6 +6,7 @@ mod data;
 mod lock;
 mod members;
 mod node;
+mod standby;
 mod txn;
 mod watch;
 
@@ -37,6 +38,7 @@ pub(crate) use data::{Delete, Get, Put, Scan};
 pub(crate) use lock::{Elect, Lock, LockedCommand, Tied};
 pub(crate) use members::{Add, Change, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
 pub(crate) use node::Node;
+pub(crate) use standby::{Follow, HandOver, Promote, Standby, StandbyCommand};
 pub(crate) use txn::{Steps, Txn, Txns};
 pub(crate) use watch::Watch;
 
@@ -202,6 +204,8 @@ pub(crate) enum Command {
     Import(Import),
     /// Create, list, verify, restore or delete backups
     Backup(Box<Backup>),
+    /// Keep a second store ready from the archive of a primary, and switch over to it
+    Standby(Box<Standby>),
     /// Run a command while holding a lock
     Lock(Lock),
     /// Join a leader election, and run a command while elected

@@ -8,6 +8,7 @@ mod open;
 mod read;
 mod report;
 mod restore;
+pub(crate) mod standby;
 
 use std::io::Write;
 

@@ -1,6 +1,7 @@
 //! The messages for the events of a backup or a restore.
 
-use annulus_backup::{Surprise, format_time};
+use annulus_api::role::Role;
+use annulus_backup::{Backup, Cause, Promotion, Surprise, format_time};
 use annulus_backup_coordinator::Event;
 use annulus_command::output;
 
@@ -58,6 +59,47 @@ pub(super) fn text(event: Event<'_>) -> String {
         }
         Event::PrefixUnfinished { keys } => {
             format!("the restore has stopped after {}; correct the cause, then repeat it", output::keys(keys))
+        }
+        Event::NoPointYet => "the archive has no point of a primary yet, or none that is as old as the delay; waiting".to_owned(),
+        Event::Comparing { backup, cause, is_empty } => comparison_text(backup, cause, is_empty),
+        Event::Following { time_ms } => format!("the standby has the point of {}; following the archive", format_time(time_ms)),
+        Event::FollowFailed(error) => format!("the standby keeps its last point; retrying: {}", failure(error)),
+        Event::Closed => "the store has stopped its writes; if this command stops, repeat it, or add --cancel".to_owned(),
+        Event::NoArchiver => "no archiver has written the last point, so this command writes a full backup".to_owned(),
+        Event::RoleChanged { role, promotion } => role_text(role, promotion),
+    }
+}
+
+fn comparison_text(backup: &Backup, cause: Cause, is_empty: bool) -> String {
+    let reason = match cause {
+        Cause::FirstCopy => "the standby has no point yet",
+        Cause::NewPrimary => "another store has become the primary",
+        Cause::Gap => "the archive has a gap after the standby's point",
+        Cause::MarkReplaced => "the archiver has replaced the standby's point",
+        Cause::Damage => "the changes after the standby's point can't be read",
+        Cause::Mismatch => "a keyspace differs from the archive, so all keyspaces are copied again",
+    };
+    let verb = if is_empty { "copying" } else { "writing the differences from" };
+    let (name, time) = (output::escape_line(backup.name.as_bytes()), format_time(backup.moment.time_ms));
+    format!("{reason}; {verb} `{name}`: {}, {} as of {time}", counts(backup), size(backup.bytes))
+}
+
+fn role_text(role: Role, promotion: Option<&Promotion>) -> String {
+    let successor = promotion
+        .map_or("its standby".to_owned(), |it| format!("the store {}", output::escape_line(it.successor.as_bytes())));
+    match role {
+        Role::Primary => "the store is the primary; archiving".to_owned(),
+        Role::Standby => "the store is a standby; archiving starts after its promotion".to_owned(),
+        Role::HandingOver => "the store hands over; archiving its last point".to_owned(),
+        Role::HandedOver => {
+            format!("{successor} is now the primary; this store has stopped its writes, and is not archived")
+        }
+        Role::Replaced => {
+            let since = promotion.map(|it| format!(" after {}", format_time(it.point_ms))).unwrap_or_default();
+            format!(
+                "warning: {successor} was promoted without the writes of this store{since}; this store has stopped its writes, and \
+                 is not archived"
+            )
         }
     }
 }

@@ -13,14 +13,25 @@ pub(super) struct Report {
 
 /// Chooses the exit code and the remedy for an error of a backup or a restore.
 pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
-    use annulus_backup_coordinator::Error::{
-        InvalidPartitions, KeyspaceReplaced, OtherStore, Repository, Store, StoreTooOld,
-    };
+    use annulus_backup_coordinator::Error::*;
     match error {
         Store(error) => error.into(),
         Repository(error) => repository_failure(error),
-        OtherStore { .. } => Failure::Usage(error.to_string()),
+        OtherStore { .. } | SeveralStores(_) | OtherPrimary(_) | OtherArchive(_) => Failure::Usage(error.to_string()),
         InvalidPartitions | StoreTooOld | KeyspaceReplaced => Failure::Refused(error.to_string()),
+        NoStandbys
+        | UnknownStore(_)
+        | TooManyKeyspaces
+        | ForeignStore { .. }
+        | HasOwnWrites(_)
+        | NotStandby(_)
+        | NotPrimary(_)
+        | FirstCopyUnfinished
+        | NoHandOver
+        | PointMissing { .. }
+        | AlreadyReplaced { .. }
+        | OtherSwitchover
+        | LogChanged => Failure::Refused(error.to_string()).see("standby"),
     }
 }
 

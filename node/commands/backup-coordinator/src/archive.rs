@@ -8,6 +8,8 @@
 //!
 //! The store keeps the last archived moment until the next mark is stored. If that moment is lost, or this process
 //! restarts, a new chain starts with a new backup. That backup uploads only the chunks that have changed.
+//!
+//! Only a primary is archived. During a switchover, the chain gets one mark after the last write, and then waits.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -25,6 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use crate::create::{Writer, time_name};
 use crate::error::{Error, StoreFailure};
 use crate::observer::Event;
+use crate::primary::{Duty, RoleCheck};
 use crate::store::{MOMENT_LEASE, describe};
 
 /// The archive is behind if its next mark is this late.
@@ -120,30 +123,40 @@ struct Archived {
 /// Archives until an error ends it.
 pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due, periods: &Periods) -> Result<Infallible, Error> {
     periods.refresh(writer).await;
+    let mut role = RoleCheck::new(&writer.store, &writer.repository, &*writer.observer).await?;
     loop {
+        while matches!(role.duty().await?, Duty::Wait) {
+            due.set(None);
+            role.changed().await;
+        }
         let moment = writer.dated(writer.store.admin.create_moment(MOMENT_LEASE)).await?;
         let (id, attempted_ms) = (time_name(moment.time_ms), Cell::new(moment.time_ms));
         let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
         let chain = Chain { writer, options, due, periods, id, attempted_ms, last, backup: RefCell::default() };
         let ended = tokio::select! {
-            ended = chain.write_marks() => ended,
+            ended = chain.write_marks(&mut role) => ended,
             error = chain.write_backups() => Err(error),
         };
         // A process that restarts often must not use up the moments of the store. If this fails, the moment expires.
         let _ = writer.store.admin.end_moment(chain.last.into_inner().moment.id).await;
         ended?;
         due.set(None);
-        writer.observer.notify(Event::ChainLost);
+        if role.may_archive() {
+            writer.observer.notify(Event::ChainLost);
+        }
     }
 }
 
 impl Chain<'_> {
     /// Writes a mark in every interval. Returns `Ok` if the chain can't continue.
-    async fn write_marks(&self) -> Result<(), Error> {
+    async fn write_marks(&self, role: &mut RoleCheck<'_>) -> Result<(), Error> {
         let mut ticks = interval_at(Instant::now() + self.options.interval, self.options.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
+            let is_due = tokio::select! {
+                _ = ticks.tick() => true,
+                () = role.changed() => false,
+            };
             // Any deletion removes the marks of a chain that has no backup.
             let Some(backup) = self.backup.borrow().clone() else { continue };
             if self.writer.repository.find(&backup).await == Ok(Found::Nothing)
@@ -151,7 +164,7 @@ impl Chain<'_> {
             {
                 return Ok(());
             }
-            let error = match self.write_next_mark().await {
+            let error = match self.write_mark_if_needed(role, is_due).await {
                 Ok(true) => continue,
                 Ok(false) => return Ok(()),
                 Err(error) => error,
@@ -165,6 +178,24 @@ impl Chain<'_> {
             }
             self.writer.observer.notify(Event::MarkFailed(error));
         }
+    }
+
+    /// Returns false if the chain can't continue.
+    async fn write_mark_if_needed(&self, role: &mut RoleCheck<'_>, is_due: bool) -> Result<bool, Error> {
+        let last = Rc::clone(&self.last.borrow().moment);
+        match role.duty().await? {
+            Duty::Wait => return Ok(false),
+            Duty::Archive if !is_due => return Ok(true),
+            Duty::ArchiveLast(closed) if describe(&last).is_after(&closed) => {
+                self.last.borrow_mut().at = Instant::now();
+                if self.due.get().is_some() {
+                    self.report_progress();
+                }
+                return Ok(!is_due || self.writer.store.renew(last.id).await?.is_some());
+            }
+            Duty::Archive | Duty::ArchiveLast(_) => drop(last),
+        }
+        self.write_next_mark().await
     }
 
     /// Returns false if the clocks were set back.

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use crate::clocks::{Clocks, Readings, now_ms, unix_ms};
 use crate::error::{Error, StoreFailure};
 use crate::observer::{Event, Observer, Transfer};
+use crate::primary::RoleCheck;
 use crate::store::{Store, describe};
 
 const RENEW_EVERY: Duration = Duration::from_secs(60);
@@ -91,6 +92,7 @@ impl Writer {
     ///
     /// A complete backup with this name is an error, unless `skip_if_exists` is set and the backup is of this store.
     pub async fn create(&self, name: Option<&str>, skip_if_exists: bool) -> Result<Created, Error> {
+        RoleCheck::new(&self.store, &self.repository, &*self.observer).await?.check_backup().await?;
         self.clean_up().await;
         let found = match name {
             Some(name) => self.repository.find(name).await?,

@@ -1,8 +1,12 @@
-//! The errors of backups and restores.
+//! The errors of backups, restores and standbys.
 
 use std::cell::RefCell;
 
-/// The reason why a backup or a restore has stopped.
+use annulus_api::problem::Kind;
+use annulus_api::role::Role;
+use annulus_backup::format_time;
+
+/// The reason why a backup, a restore or a command of a standby has stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A request to the store has failed.
@@ -24,6 +28,82 @@ pub enum Error {
     StoreTooOld,
     #[error("the keyspace has another id, because it was already restored or created again; nothing was changed")]
     KeyspaceReplaced,
+    #[error("a standby needs a newer release on all members of the store; upgrade it first. Nothing was changed.")]
+    NoStandbys,
+    #[error("the archive names the store {0:?}, which is not an id; use the URL of an Annulus store")]
+    UnknownStore(String),
+    #[error("one partition of the standby would have too many keyspaces; use a standby with more partitions")]
+    TooManyKeyspaces,
+    #[error("the archive has backups of the stores {0}; choose the primary with --store. Nothing was changed.")]
+    SeveralStores(String),
+    #[error(
+        "the standby follows the store {primary}, but the archive also has backups of {others}; give each store its own URL, \
+         or pass --store {primary}. The standby keeps its last point."
+    )]
+    ForeignStore { primary: String, others: String },
+    #[error("the standby follows the store {0}; pass its id with --store, or use a new standby. Nothing was changed.")]
+    OtherPrimary(String),
+    #[error(
+        "the store is {}, and may have writes that the archive lacks; use an empty store, or back these writes up to another URL \
+         and pass --discard-writes. Its data was not changed.",
+        describe(*.0)
+    )]
+    HasOwnWrites(Role),
+    #[error("the store is {}, not a standby; choose the standby with --endpoint or --admin. Nothing was changed.", describe(*.0))]
+    NotStandby(Role),
+    #[error("the store is {}; choose the primary with --endpoint or --admin. Nothing was changed.", describe(*.0))]
+    NotPrimary(Role),
+    #[error(
+        "the standby has no complete point yet; let `annulus standby follow` finish its first copy. Nothing was changed."
+    )]
+    FirstCopyUnfinished,
+    #[error("the archive has no backup of the primary {0}; use the URL that the standby follows. Nothing was changed.")]
+    OtherArchive(String),
+    #[error(
+        "the primary has not handed over, or has cancelled; run `annulus standby hand-over` there. The store is still a standby."
+    )]
+    NoHandOver,
+    #[error("the archive no longer has the point of {}; check it with `annulus backup verify`. The store is still a standby.", format_time(*.time_ms))]
+    PointMissing { time_ms: u64 },
+    #[error("the store {successor} was promoted, and is the primary of this archive; use that store")]
+    AlreadyReplaced { successor: String },
+    #[error(
+        "the store is closed for a switchover that this archive does not have, or has cancelled; run \
+         `annulus standby hand-over --cancel` with the URL of that switchover"
+    )]
+    OtherSwitchover,
+    #[error(
+        "another command has just handed over, cancelled or promoted; check both stores with `annulus status`, then try again"
+    )]
+    LogChanged,
+}
+
+impl Error {
+    /// Whether the same call may succeed later without any change.
+    pub(crate) fn is_temporary(&self) -> bool {
+        match self {
+            Self::Store(error @ annulus_client::Error::Unavailable { .. }) => !error.is_disk_full(),
+            Self::Store(error) => matches!(error, annulus_client::Error::OutcomeUnknown { .. }),
+            Self::Repository(error) => error.is_temporary(),
+            _ => false,
+        }
+    }
+
+    /// Returns the cause if the store has rejected a step of a run.
+    pub(crate) fn conflict(&self) -> Option<&str> {
+        let Self::Store(annulus_client::Error::Conflict(problem)) = self else { return None };
+        problem.other.get("cause").filter(|_| problem.kind() == Kind::RoleConflict.slug())?.as_str()
+    }
+}
+
+fn describe(role: Role) -> &'static str {
+    match role {
+        Role::Primary => "a primary",
+        Role::Standby => "a standby",
+        Role::HandingOver => "closed for a switchover",
+        Role::HandedOver => "a primary that has handed over",
+        Role::Replaced => "a primary that was replaced",
+    }
 }
 
 /// Carries an error of the store through a call of the repository, so that the caller receives the original.

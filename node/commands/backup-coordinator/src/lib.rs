@@ -1,9 +1,10 @@
-//! Copies data between a store and a repository of [`annulus_backup`]: backups, archives and restores.
+//! Copies data between a store and a repository of [`annulus_backup`]: backups, archives, restores and standbys.
 //!
 //! ```text
 //!  create    moment ─▶ begin ─▶ each partition: its leader uploads it, or else this process ─▶ finish
 //!  archive   the same, and every few seconds: moment ─▶ the changes since the previous one ─▶ mark
 //!  restore   resolve ─▶ begin ─▶ each step: read, check, send to the leaders ─▶ finish
+//!  standby   for each point: claim ─▶ begin ─▶ send its changes to the leaders ─▶ commit
 //! ```
 //!
 //! This process keeps no state of its own. After a kill, the same call continues.
@@ -20,7 +21,10 @@ mod create;
 mod error;
 mod keyspaces;
 mod observer;
+mod primary;
 pub mod restore;
+mod role;
+pub mod standby;
 mod store;
 
 pub use create::{Created, Writer};

@@ -1,6 +1,7 @@
 //! The progress and the events that a backup or a restore reports to its caller.
 
-use annulus_backup::{Backup, Point, Surprise};
+use annulus_api::role::Role;
+use annulus_backup::{Backup, Cause, Point, Promotion, Surprise};
 
 use crate::error::Error;
 
@@ -60,4 +61,18 @@ pub enum Event<'a> {
     RestoreUnfinished,
     /// The restore of a prefix has failed after this number of keys.
     PrefixUnfinished { keys: u64 },
+    /// The archive has no point for the first copy of a standby.
+    NoPointYet,
+    /// A standby needs a full backup. Unless it is empty, only the differences are written.
+    Comparing { backup: &'a Backup, cause: Cause, is_empty: bool },
+    /// A standby has reached the point of a full backup.
+    Following { time_ms: u64 },
+    /// A point was not applied. The follower tries again.
+    FollowFailed(Error),
+    /// All partitions of the primary have stopped their writes.
+    Closed,
+    /// No archiver has written the last point, so a full backup follows.
+    NoArchiver,
+    /// An archiver has found a new role of its store. `promotion` has replaced the store.
+    RoleChanged { role: Role, promotion: Option<&'a Promotion> },
 }

@@ -172,7 +172,9 @@ impl From<Error> for Failure {
             Error::Unavailable { .. } if error.is_wrong_port() => Self::Unavailable(format!(
                 "{error}\n  Nothing was changed. Set --endpoint or ANNULUS_ENDPOINT to a client port (7070 by default)."
             )),
-            Error::Unavailable { .. } if error.is_restoring() => Self::Unavailable(error.to_string()),
+            Error::Unavailable { .. } if error.is_restoring() || error.is_standby() || error.is_former_primary() => {
+                Self::Unavailable(error.to_string())
+            }
             Error::Unavailable { .. } if error.has_no_leader() => Self::Unavailable(format!(
                 "{error}\n  Nothing was changed. `annulus status` lists the members: start those that are not alive, then try \
                  again."

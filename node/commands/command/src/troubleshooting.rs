@@ -45,6 +45,8 @@ pub(crate) fn entry(error: &Error) -> Option<&str> {
         Error::Unavailable { overloaded: true, .. } => "overloaded",
         Error::Unavailable { .. } if error.is_tls_failure() || error.is_wrong_port() => CANNOT_CONNECT,
         Error::Unavailable { .. } if error.is_restoring() => "restoring",
+        Error::Unavailable { .. } if error.is_standby() => "standby",
+        Error::Unavailable { .. } if error.is_former_primary() => "not-primary",
         Error::Unavailable { .. } if error.has_no_leader() => NO_LEADER,
         Error::Unavailable { .. } if error.is_unreachable() => CANNOT_CONNECT,
         Error::Unavailable { .. } => FIRST_STEPS,
