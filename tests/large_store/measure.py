@@ -19,6 +19,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import beyond_memory
+import standby
 from many_keys import FULL_KEYS, SMALL_KEYS, Subject, compare
 from store import GIB, MIB, Member, Store, new_store, transactions, until
 
@@ -154,6 +155,10 @@ class Measurements:
                     seconds = store.run("backup", "restore", f"file://{folder}")["seconds"]
                     peak = max(member.peak_memory_bytes() for member in store.members)
                     report(f"restore, {build}: {seconds:.1f} s, peak memory {peak / MIB:.0f} MiB")
+
+    def standby(self) -> None:
+        """An eighth of the data, in values of 4 KiB."""
+        standby.measure(self.program, self.total_bytes / 8, report)
 
     def listing(self) -> None:
         """CPU time of all members for a page of 10 keys out of 100,000, without that of an idle store."""

@@ -14,5 +14,6 @@ mod memory;
 mod ring;
 mod security;
 mod sidecar;
+mod standby;
 mod together;
 mod watches;

@@ -7,4 +7,4 @@ mod keyspaces;
 mod moments;
 mod reads;
 mod restores;
-mod scene;
+pub(crate) mod scene;

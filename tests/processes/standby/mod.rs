@@ -1,0 +1,8 @@
+//! Standbys and switchovers with real processes. The simulator checks their protocol with a crash at every step.
+
+mod bank;
+mod faults;
+mod following;
+mod manual;
+mod scene;
+mod switchovers;
