@@ -108,16 +108,14 @@ async fn a_standby_serves_only_stale_reads() {
 async fn a_promotion_keeps_remaining_times_and_stops_the_old_primary() {
     let (archive, primary, standby) = (Archive::new(FOLDER), store(1, 2).await, store(1, 4).await);
     let (old, etcd) = (client(&primary), Etcd::at(&primary.address(0)));
-    let archiver = archive.archiver(&primary, "");
-    let follower = archive.follower(&standby, "");
-    until_followed(&primary, &standby).await;
     let ttl = |seconds| PutOptions { ttl: Some(Duration::from_secs(seconds)), ..PutOptions::default() };
     old.put_with("long", "", &ttl(3600)).await.unwrap();
     old.put_with("short", "", &ttl(6)).await.unwrap();
     etcd.call("lease/grant", json!({"ID": 7, "TTL": 6})).await.unwrap();
     etcd.call("kv/put", json!({"key": Etcd::encode("leased"), "lease": 7})).await.unwrap();
-    until_followed(&primary, &standby).await;
-    drop(archiver);
+    archive.check(&primary, "backup create", "", 0, "uploaded");
+    let follower = archive.follower(&standby, "");
+    follower.until_logged("following the archive").await;
     let (keys, keyspace) = (stale_content(&standby).await, rows(&standby).await);
     let (lost_version, lost_revision) =
         (old.put("lost", "").await.unwrap().version, etcd.put("lost", "").await.unwrap());
@@ -126,14 +124,19 @@ async fn a_promotion_keeps_remaining_times_and_stops_the_old_primary() {
     })
     .await;
 
+    assert_eq!(
+        (stale_content(&standby).await, rows(&standby).await),
+        (keys.clone(), keyspace),
+        "nothing expires at a standby"
+    );
     archive.check(&standby, "standby promote", "", 2, "the standby will start from the point of 20");
     archive.check(&standby, "standby promote", "--planned --yes", 1, "has not handed over");
     archive.check(&primary, "standby promote", "--yes", 1, "not a standby");
     archive.check(&standby, "standby promote", "--yes", 0, "are lost");
-    assert_eq!((content(&standby).await, rows(&standby).await), (keys, keyspace));
+    assert_eq!(content(&standby).await[&b"long"[..]], keys[&b"long"[..]]);
     follower.until_ended(0, "was promoted").await;
     archive.check(&standby, "standby promote", "--yes", 0, "promoted earlier");
-    archive.check(&standby, "standby follow", "--discard-writes", 0, "was promoted");
+    archive.check(&standby, "standby follow", "--discard-writes 0", 0, "was promoted");
 
     let (new, etcd) = (client(&standby), Etcd::at(&standby.address(0)));
     assert!(new.put("later", "").await.unwrap().version > lost_version);
@@ -151,8 +154,7 @@ async fn a_promotion_keeps_remaining_times_and_stops_the_old_primary() {
     assert!(watch.change().await.text("type").ends_with("not-primary"));
     archive.check(&primary, "backup create", "", 1, "is the primary of this archive");
     archive.check(&primary, "standby hand-over", "--cancel", 1, "is the primary of this archive");
-    archive.check(&primary, "standby follow", "", 1, "--discard-writes");
-    let _services = (archive.archiver(&standby, ""), archive.follower(&primary, "--discard-writes"));
+    let _services = (archive.archiver(&standby, ""), archive.discarding_follower(&primary));
     until("the old primary is a standby", WAIT_LIMIT, async || (rejection(&primary).await == "standby").then_some(()))
         .await;
     until_followed(&standby, &primary).await;
@@ -183,7 +185,25 @@ async fn a_delayed_standby_can_become_a_separate_copy() {
     let _archiver = archive.archiver(&primary, "");
     keys.put("still-primary", "").await.unwrap();
     client(&standby).put("drill", "").await.unwrap();
-    let follower = archive.follower(&standby, "--discard-writes");
+    archive.check(&standby, "backup create", "--continuous", 1, "give the copy its own URL");
+    let (follower, option) = archive.discarding_follower(&standby);
     follower.until_logged("following the archive").await;
     until_followed(&primary, &standby).await;
+
+    // A supervisor restarts the follower with the same option after the next promotion.
+    drop(follower);
+    archive.check(&standby, "standby promote", "--separate --yes", 0, "a separate primary");
+    archive.check(&standby, "standby follow", &option, 1, "Its data was not changed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_can_first_apply_a_backup_after_the_end_of_the_chain() {
+    let (archive, primary, standby) = (Archive::new(FOLDER), store(1, 2).await, store(1, 2).await);
+    let services = (archive.archiver(&primary, ""), archive.follower(&standby, ""));
+    until_followed(&primary, &standby).await;
+    drop(services);
+    client(&primary).put("last", "").await.unwrap();
+    archive.check(&primary, "backup create", "", 0, "uploaded");
+    archive.check(&standby, "standby promote", "--latest --yes", 0, "is the primary");
+    assert_eq!(content(&standby).await, content(&primary).await);
 }

@@ -51,6 +51,14 @@ impl Archive {
         ended.text
     }
 
+    /// Starts a follower at a store with its own writes, with the option that the first attempt names.
+    #[track_caller]
+    pub(super) fn discarding_follower(&self, dev: &Dev) -> (Service, String) {
+        let error = self.check(dev, "standby follow", "", 1, "may have writes that the archive lacks");
+        let option = error[error.find("--discard-writes").unwrap()..].split('.').next().unwrap().to_owned();
+        (self.follower(dev, &option), option)
+    }
+
     /// Hands over, and promotes.
     #[track_caller]
     pub(super) fn switch_over(&self, primary: &Dev, standby: &Dev) {
@@ -130,7 +138,9 @@ pub(super) async fn rows(dev: &Dev) -> Option<Value> {
 /// Waits until the standby has the current keys of the primary.
 pub(super) async fn until_followed(primary: &Dev, standby: &Dev) {
     let (keys, keyspace) = (content(primary).await, rows(primary).await.unwrap());
+    let admin = client(standby).admin().await.unwrap();
     until("the standby has the keys of the primary", WAIT_LIMIT, async || {
+        admin.role::<Value>(false).await.ok()?.get("point")?;
         (rows(standby).await? == keyspace && stale_content(standby).await == keys).then_some(())
     })
     .await;

@@ -8,10 +8,10 @@ use super::bank::Bank;
 use super::scene::{Archive, BUCKET, FOLDER, rejection, stale_content, until_followed};
 use crate::backups::scene::{WAIT_LIMIT, client, content, fill, store};
 
-async fn acquire(dev: &Dev, owner: &str, wait_ms: u64) -> HttpResponse {
-    let body = json!({"owner": owner, "ttl_ms": 600_000, "wait_ms": wait_ms}).to_string();
+fn acquire(dev: &Dev, owner: &str, wait_ms: u64) -> impl Future<Output = HttpResponse> + use<> {
+    let (address, body) = (dev.address(0), json!({"owner": owner, "ttl_ms": 600_000, "wait_ms": wait_ms}).to_string());
     let headers = [("content-type", "application/json")];
-    Http::default().send(Method::POST, &dev.address(0), "/v1/locks/job", &headers, body).await.unwrap()
+    async move { Http::default().send(Method::POST, &address, "/v1/locks/job", &headers, body).await.unwrap() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,10 +64,19 @@ async fn a_switchover_moves_held_locks_and_can_be_cancelled_until_the_promotion(
     let watch = json!({"create_request": {"key": Etcd::encode("row")}}).to_string();
     let watch =
         tokio::spawn(async move { Http::default().send(Method::POST, &address, "/v3/watch", &[], watch).await });
-    let hand_over = async {
-        tokio::task::block_in_place(|| archive.check(&primary, "standby hand-over", "--yes", 0, "has all writes"))
-    };
-    let (waiter, _) = tokio::join!(acquire(&primary, "waiter", 60_000), hand_over);
+    let waiter = tokio::spawn(acquire(&primary, "waiter", 60_000));
+    until("the lock has a waiter", WAIT_LIMIT, async || {
+        Http::default()
+            .get(&primary.address(0), "/v1/locks/job")
+            .await
+            .unwrap()
+            .text()
+            .contains("\"waiter\"")
+            .then_some(())
+    })
+    .await;
+    archive.check(&primary, "standby hand-over", "--yes", 0, "has all writes");
+    let waiter = waiter.await.unwrap();
     assert!(waiter.text().contains("no longer the primary"), "{}", waiter.text());
     assert!(watch.await.unwrap().unwrap().text().contains("no longer the primary"));
     primary.kill_everything();
@@ -103,14 +112,14 @@ async fn a_switchover_moves_held_locks_and_can_be_cancelled_until_the_promotion(
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_with_tls_and_their_own_archives_switch_over_and_back() {
     let (archives, mut stores) = ([BUCKET, FOLDER].map(Archive::new), [Dev::ready_with_tls().await, store(1, 2).await]);
-    let _archiver = archives[0].archiver(&stores[0], "");
-    let mut archivers = Vec::new();
+    let mut archivers = vec![archives[0].archiver(&stores[0], "")];
     for (round, archive) in archives.iter().enumerate() {
         client(&stores[0]).put(format!("round-{round}"), "").await.unwrap();
         let follower = archive.follower(&stores[1], "");
         follower.until_logged("following the archive").await;
         archive.switch_over(&stores[0], &stores[1]);
         follower.until_ended(0, "was promoted").await;
+        archivers[round].until_logged("is now the primary").await;
         stores.swap(0, 1);
         archivers.extend((round == 0).then(|| archives[1].archiver(&stores[0], "")));
     }
@@ -122,4 +131,43 @@ async fn stores_with_tls_and_their_own_archives_switch_over_and_back() {
     assert_eq!(keys.len(), 3);
     until("the standby has all keys", WAIT_LIMIT, async || (stale_content(&stores[1]).await == keys).then_some(()))
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_standby_returns_to_an_earlier_primary() {
+    let (archive, mut stores, second) =
+        (Archive::new(FOLDER), [store(1, 2).await, store(1, 4).await], store(1, 1).await);
+    let second_follower = archive.follower(&second, "");
+    for round in 0..2 {
+        let services = (archive.archiver(&stores[0], ""), archive.follower(&stores[1], ""));
+        client(&stores[0]).put(format!("round-{round}"), "").await.unwrap();
+        services.1.until_logged("following the archive").await;
+        until_followed(&stores[0], &stores[1]).await;
+        until_followed(&stores[0], &second).await;
+        archive.switch_over(&stores[0], &stores[1]);
+        stores.swap(0, 1);
+    }
+    // The archive has only the backups of the primary's first time.
+    archive.follower(&stores[1], "").until_logged("has no point of a primary yet").await;
+    assert_eq!(rejection(&stores[1]).await, "not-primary");
+    client(&stores[0]).put("round-2", "").await.unwrap();
+    let _archiver = archive.archiver(&stores[0], "");
+    until_followed(&stores[0], &second).await;
+    assert_eq!(second_follower.output().matches("another store has become the primary").count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_archive_of_a_switchover_can_cancel_it() {
+    let ([earlier, current], primary) = ([FOLDER, FOLDER].map(Archive::new), store(1, 2).await);
+    for archive in [&earlier, &current] {
+        archive.check(&primary, "backup create", "", 0, "uploaded");
+    }
+    earlier.check(&primary, "standby hand-over", "--yes", 0, "has all writes");
+    earlier.check(&primary, "standby hand-over", "--cancel", 0, "accepts writes again");
+    current.check(&primary, "standby hand-over", "--yes", 0, "has all writes");
+    for options in ["--cancel", "--yes"] {
+        earlier.check(&primary, "standby hand-over", options, 1, "use the URL of that switchover");
+    }
+    earlier.check(&primary, "standby follow", "", 1, "may have writes that the archive lacks");
+    current.check(&primary, "standby hand-over", "--cancel", 0, "accepts writes again");
 }

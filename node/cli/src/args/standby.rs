@@ -45,9 +45,10 @@ pub(crate) struct Follow {
     /// Follow the store whose id starts with this, and ignore the backups of others
     #[arg(long = "store", value_name = "ID")]
     pub(crate) primary: Option<String>,
-    /// Also accept a store with writes that the archive lacks. They are deleted
-    #[arg(long)]
-    pub(crate) discard_writes: bool,
+    /// Also accept a store with writes that the archive lacks, and delete them. Without this option, the error names the number.
+    /// It changes with each promotion
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) discard_writes: Option<u64>,
     /// Serve /healthz, and /readyz, which fails while the standby is behind
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<SocketAddr>,

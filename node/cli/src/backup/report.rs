@@ -23,7 +23,8 @@ pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
         | UnknownStore(_)
         | TooManyKeyspaces
         | ForeignStore { .. }
-        | HasOwnWrites(_)
+        | HasOwnWrites { .. }
+        | CopyInArchive(_)
         | NotStandby(_)
         | NotPrimary(_)
         | FirstCopyUnfinished

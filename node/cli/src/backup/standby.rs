@@ -24,7 +24,8 @@ use crate::confirm::confirmed;
 /// A standby is behind if its point is this much older than its delay: two of the longest intervals of an archive.
 const BEHIND_AFTER: Duration = Duration::from_secs(120);
 /// Time for which a follower waits for the repository, because it may start together with the archiver.
-const REPOSITORY_WAIT: Duration = Duration::from_secs(3);
+const REPOSITORY_WAIT: Duration = Duration::from_secs(30);
+const REPOSITORY_POLL: Duration = Duration::from_millis(100);
 const HEALTH: &str = Route::Health.path();
 const READY: &str = Route::Ready.path();
 const UNCHANGED: &str = "Nothing was changed.";
@@ -49,7 +50,7 @@ async fn follow(arguments: &args::Follow) -> Result<Report, Failure> {
     let follow = async {
         let (repository, store) = (await_repository(&arguments.storage).await?, open::store(&arguments.store).await?);
         let (primary, discards) = (arguments.primary.as_deref(), arguments.discard_writes);
-        let options = Options { store: primary, ignores_others: false, delay, discards };
+        let options = Options { store: primary, is_for_promotion: false, delay, discards };
         let mut follower = Follower::new(&store, &repository, options, &Stderr).await.map_err(failure)?;
         let followed = follower.run(|point| point_ms.store(point.map_or(0, |it| it.time_ms), Ordering::Relaxed));
         followed.await.map_err(failure)?;
@@ -76,10 +77,17 @@ async fn follow(arguments: &args::Follow) -> Result<Report, Failure> {
 
 async fn await_repository(storage: &args::Storage) -> Result<Repository, Failure> {
     let (location, started) = (open::location(storage)?, Instant::now());
+    let mut is_reported = false;
     loop {
         match Repository::open(&location).await {
-            Err(Error::NoRepository { .. }) if started.elapsed() < REPOSITORY_WAIT => {
-                tokio::time::sleep(REPOSITORY_WAIT / 30).await;
+            Err(Error::NoRepository { url }) if started.elapsed() < REPOSITORY_WAIT => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    eprintln!(
+                        "annulus: {url} has no backups; waiting up to {} for its archiver",
+                        span(REPOSITORY_WAIT)
+                    );
+                }
+                tokio::time::sleep(REPOSITORY_POLL).await;
             }
             opened => return opened.map_err(repository_failure),
         }

@@ -129,6 +129,7 @@ pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due, periods: &Pe
             due.set(None);
             role.changed().await;
         }
+        role.check_not_copy().await?;
         let moment = writer.dated(writer.store.admin.create_moment(MOMENT_LEASE)).await?;
         let (id, attempted_ms) = (time_name(moment.time_ms), Cell::new(moment.time_ms));
         let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });

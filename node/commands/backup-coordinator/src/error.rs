@@ -45,10 +45,10 @@ pub enum Error {
     OtherPrimary(String),
     #[error(
         "the store is {}, and may have writes that the archive lacks; use an empty store, or back these writes up to another URL \
-         and pass --discard-writes. Its data was not changed.",
-        describe(*.0)
+         and pass --discard-writes {consent}. Its data was not changed.",
+        describe(*.role)
     )]
-    HasOwnWrites(Role),
+    HasOwnWrites { role: Role, consent: u64 },
     #[error("the store is {}, not a standby; choose the standby with --endpoint or --admin. Nothing was changed.", describe(*.0))]
     NotStandby(Role),
     #[error("the store is {}; choose the primary with --endpoint or --admin. Nothing was changed.", describe(*.0))]
@@ -68,14 +68,17 @@ pub enum Error {
     #[error("the store {successor} was promoted, and is the primary of this archive; use that store")]
     AlreadyReplaced { successor: String },
     #[error(
-        "the store is closed for a switchover that this archive does not have, or has cancelled; run \
-         `annulus standby hand-over --cancel` with the URL of that switchover"
+        "the store is closed for a switchover that this archive does not have; use the URL of that switchover. Nothing was changed."
     )]
     OtherSwitchover,
     #[error(
         "another command has just handed over, cancelled or promoted; check both stores with `annulus status`, then try again"
     )]
     LogChanged,
+    #[error(
+        "the store is a separate copy, and this is the archive of {0}; give the copy its own URL. Nothing was archived."
+    )]
+    CopyInArchive(String),
 }
 
 impl Error {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus_api::role::{Role, RoleState};
-use annulus_backup::{Repository, RoleLog};
+use annulus_backup::{Repository, RoleLog, Tail};
 use tokio::time::sleep;
 
 use crate::error::Error;
@@ -19,6 +19,7 @@ pub(crate) struct RoleCheck<'a> {
     store: &'a Store,
     observer: &'a dyn Observer,
     log: RoleLog,
+    tail: Tail,
     /// The role at the last check.
     role: Role,
     /// Whether the store's release had roles at the last check.
@@ -40,7 +41,14 @@ impl<'a> RoleCheck<'a> {
         repository: &Repository,
         observer: &'a dyn Observer,
     ) -> Result<Self, Error> {
-        Ok(Self { store, observer, log: RoleLog::read(repository).await?, role: Role::Primary, has_roles: true })
+        Ok(Self {
+            store,
+            observer,
+            log: RoleLog::read(repository).await?,
+            tail: Tail::new(repository),
+            role: Role::Primary,
+            has_roles: true,
+        })
     }
 
     /// Reads the log and the role. Closes the store if the log has its replacement.
@@ -68,6 +76,19 @@ impl<'a> RoleCheck<'a> {
             Role::Primary | Role::HandingOver => Duty::Archive,
             Role::Standby | Role::HandedOver | Role::Replaced => Duty::Wait,
         })
+    }
+
+    /// Fails if the store is a promoted standby, and the repository belongs to a primary that it has not replaced. An archiver
+    /// that has waited at a standby would otherwise stop the other followers after a drill.
+    pub(crate) async fn check_not_copy(&mut self) -> Result<(), Error> {
+        let Some(state) = self.state().await?.filter(|state| state.promoted_version > 0) else { return Ok(()) };
+        self.log.refresh().await?;
+        self.tail.refresh().await?;
+        let (own, stores) = (state.cluster.0.to_string(), self.tail.stores(&self.log));
+        let is_successor =
+            self.log.promotions().any(|(_, it)| it.successor == own && it.version == state.promoted_version);
+        let other = stores.iter().find(|(id, is_replaced)| **id != own && !**is_replaced && !is_successor);
+        other.map_or(Ok(()), |(id, _)| Err(Error::CopyInArchive((*id).to_owned())))
     }
 
     /// Fails if the log has the replacement of the store. A later backup would be newer than those of its successor.

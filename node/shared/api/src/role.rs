@@ -47,6 +47,8 @@ pub struct RoleState {
     pub bytes: u64,
     /// The version at which each partition was closed. Empty unless all are closed.
     pub closed_versions: Vec<u64>,
+    /// The highest run that has closed a partition which is still closed, or 0.
+    pub closed_by: u64,
     /// Admin address of each partition's leader.
     pub leaders: Vec<String>,
 }

@@ -42,8 +42,10 @@ pub struct RoleEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum RoleEvent {
-    /// The primary begins to stop its writes.
-    Closing,
+    /// The primary begins to stop its writes, in this run.
+    Closing {
+        run: u64,
+    },
     /// The point with this highest version has all writes of the primary. The entry also has the held locks.
     HandOver {
         version: u64,
@@ -97,6 +99,11 @@ impl RoleLog {
             .enumerate()
             .rfind(|(_, entry)| entry.store == store)
             .map(|(at, entry)| (at as u64 + 1, entry))
+    }
+
+    /// Whether the log has the start of the switchover that has closed a store in this run.
+    pub fn has_closing(&self, store: &str, run: u64) -> bool {
+        self.entries.iter().any(|entry| entry.store == store && entry.event == RoleEvent::Closing { run })
     }
 
     /// Returns all promotions with their entries, oldest first.

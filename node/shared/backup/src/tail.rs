@@ -33,10 +33,19 @@ pub struct Wanted<'a> {
     pub store: &'a str,
     /// The standby's point.
     pub after: Option<&'a Position>,
+    /// Points up to this version are too old, also if the standby has no point.
+    pub outdated_version: u64,
     /// Unix time of the latest point that is allowed.
     pub until_ms: u64,
     /// Whether a backup without a chain may follow a chain. The marks of that chain are then useless.
     pub leaves_chain: bool,
+}
+
+impl Wanted<'_> {
+    /// Returns the version that the next point must exceed. Those of a successor are above those of its predecessor.
+    fn version(&self) -> u64 {
+        self.after.map_or(self.outdated_version, |after| after.version)
+    }
 }
 
 /// The newest part of a repository.
@@ -85,9 +94,9 @@ impl Tail {
 
     /// Returns the next point, if there is one.
     pub async fn next(&mut self, wanted: Wanted<'_>) -> Result<Option<Advance>, Error> {
-        let Some(after) = wanted.after else { return self.full(wanted, Cause::FirstCopy).await };
+        let Some(after) = wanted.after else { return self.search(wanted, Cause::FirstCopy, false).await };
         if after.store != wanted.store {
-            return self.full(wanted, Cause::NewPrimary).await;
+            return self.search(wanted, Cause::NewPrimary, false).await;
         }
         if after.chain.is_empty() {
             return self.search(wanted, Cause::Gap, false).await;
@@ -127,8 +136,7 @@ impl Tail {
             return Ok(None);
         }
         let target = if wanted.until_ms == u64::MAX { Target::Latest } else { Target::Time(wanted.until_ms) };
-        let after = wanted.after.filter(|after| after.store == wanted.store);
-        let version = after.map_or(0, |after| after.version);
+        let version = wanted.version();
         // A backup that is later than the standby's point needs no mark, so no gap after it matters.
         let later = self.usable(wanted).filter(|backup| backup.moment.highest_version() > version);
         let later = later.filter(|backup| wanted.leaves_chain || backup.chain.is_some());
@@ -165,7 +173,8 @@ impl Tail {
     pub async fn newest_after_last(&mut self, store: &str) -> Result<Moment, Error> {
         self.refresh().await?;
         while let Some((last, moment)) = self.last.clone() {
-            let wanted = Wanted { store, after: Some(&last), until_ms: u64::MAX, leaves_chain: false };
+            let wanted =
+                Wanted { store, after: Some(&last), outdated_version: 0, until_ms: u64::MAX, leaves_chain: false };
             if self.next(wanted).await?.is_none() {
                 return Ok(moment);
             }
@@ -175,7 +184,7 @@ impl Tail {
 
     /// Like [`Self::full`], but only if something has changed, or some time has passed.
     async fn search(&mut self, wanted: Wanted<'_>, cause: Cause, has_gap: bool) -> Result<Option<Advance>, Error> {
-        let version = wanted.after.map_or(0, |after| after.version);
+        let version = wanted.version();
         let later = self.usable(wanted).filter(|backup| backup.moment.highest_version() > version);
         let later = later.filter(|backup| wanted.leaves_chain || backup.chain.is_some()).count();
         let (since, searched) = *self.searched.get_or_insert((Instant::now(), 0));

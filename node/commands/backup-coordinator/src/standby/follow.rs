@@ -37,12 +37,13 @@ pub(super) const PROMOTION_GAP: u64 = 1 << 31;
 pub struct Options<'a> {
     /// The start of the primary's id. With it, the backups of other stores are ignored.
     pub store: Option<&'a str>,
-    /// Whether the backups of other stores are ignored also without `store`.
-    pub ignores_others: bool,
+    /// Whether a promotion follows. Other stores are then ignored, and no chain is waited for.
+    pub is_for_promotion: bool,
     /// Only points of at least this age are applied.
     pub delay: Duration,
-    /// Whether a store may become a standby although it has writes that the archive may lack.
-    pub discards: bool,
+    /// Lets a store become a standby although it has writes that the archive may lack. It is the store's `promoted_version`, so
+    /// that it does not apply to the writes after a later promotion.
+    pub discards: Option<u64>,
 }
 
 /// Moves one standby through one repository.
@@ -56,8 +57,8 @@ pub struct Follower<'a> {
     interval: Duration,
     advanced_at: Instant,
     own_run: u64,
-    /// Set if the next point needs a full backup.
-    cause: Option<Cause>,
+    /// Set if the standby needs a full backup to leave this point.
+    cause: Option<(Option<StandbyPoint>, Cause)>,
 }
 
 /// The result of one attempt.
@@ -128,13 +129,18 @@ impl<'a> Follower<'a> {
         }
     }
 
+    /// Returns the version of the store's latest promotion, if the log has it.
+    fn own_promotion(&self, state: &RoleState) -> Option<u64> {
+        let (own, version) = (state.cluster.0.to_string(), state.promoted_version);
+        self.log.promotions().any(|(_, it)| it.successor == own && it.version == version).then_some(version)
+    }
+
     /// Also finishes a promotion whose command has stopped.
     async fn is_promoted(&self, state: &RoleState, was_standby: bool) -> Result<bool, Error> {
-        let own = state.cluster.0.to_string();
-        let mut promotions = self.log.promotions().map(|(_, promotion)| promotion).filter(|it| it.successor == own);
-        let is_recorded = promotions.any(|promotion| promotion.version == state.promoted_version);
         let is_promoted = match state.role {
-            Role::Primary => was_standby || is_recorded && role::replacement(&self.log, state).is_none(),
+            Role::Primary => {
+                was_standby || self.own_promotion(state).is_some() && role::replacement(&self.log, state).is_none()
+            }
             Role::HandingOver => was_standby,
             _ => unfinished(&self.log, state).is_some(),
         };
@@ -164,19 +170,18 @@ impl<'a> Follower<'a> {
             close_if_replaced(self.admin, &self.log, state).await?;
             self.check_entry(&role::read(self.admin, false).await?, None)?;
         }
-        let advance = self.find(state, self.cause).await;
+        let cause = self.cause.as_ref().filter(|(point, _)| *point == state.point).map(|(_, cause)| *cause);
+        let advance = self.find(state, cause).await;
         let result = match advance {
             Ok(None) if !(settles && state.next_point.is_some()) => return Ok(Progress::AtEnd),
             Ok(advance) => self.apply(state, advance.as_ref()).await,
             Err(error) => Err(error),
         };
-        let Err(error) = result else {
-            self.cause = self.cause.filter(|_| !matches!(result, Ok(Progress::Advanced)));
-            return result;
-        };
+        let Err(error) = result else { return result };
         match error.conflict() {
             Some("interrupted") => return Ok(Progress::Busy),
-            Some("mismatch") if self.cause.replace(Cause::Mismatch) != Some(Cause::Mismatch) => {
+            Some("mismatch") if cause != Some(Cause::Mismatch) => {
+                self.cause = Some((state.point.clone(), Cause::Mismatch));
                 return Ok(Progress::Busy);
             }
             _ => {}
@@ -184,10 +189,10 @@ impl<'a> Follower<'a> {
         // The archiver can delete old objects at any time, and a later backup also passes a damaged one.
         if let Error::Repository(damage) = &error
             && damage.unreadable_object().is_some()
-            && self.cause.is_none()
+            && cause.is_none()
             && self.find(state, Some(Cause::Damage)).await.is_ok_and(|advance| advance.is_some())
         {
-            self.cause = Some(Cause::Damage);
+            self.cause = Some((state.point.clone(), Cause::Damage));
             self.observer.notify(Event::FollowFailed(error));
             return Ok(Progress::Busy);
         }
@@ -205,8 +210,11 @@ impl<'a> Follower<'a> {
             matches!(self.log.last_of(&store), Some((_, entry)) if matches!(entry.event, RoleEvent::HandOver { .. }));
         let has_chain = after.as_ref().is_some_and(|after| after.store == store && !after.chain.is_empty());
         let has_chain_ended = self.advanced_at.elapsed() > self.interval * CHAIN_INTERVALS + CHAIN_SLACK;
-        let leaves_chain = !has_chain || cause.is_some() || has_chain_ended || is_handed_over;
-        let wanted = Wanted { store: &store, after: after.as_ref(), until_ms, leaves_chain };
+        let leaves_chain =
+            !has_chain || cause.is_some() || self.options.is_for_promotion || has_chain_ended || is_handed_over;
+        // A former primary must not return to the time before its own promotion.
+        let outdated_version = self.own_promotion(state).unwrap_or_default();
+        let wanted = Wanted { store: &store, after: after.as_ref(), outdated_version, until_ms, leaves_chain };
         Ok(match cause {
             Some(cause) => self.tail.full(wanted, cause).await?,
             None => self.tail.next(wanted).await?,
@@ -253,7 +261,7 @@ impl<'a> Follower<'a> {
         }
         current.remove(after.store.as_str());
         match self.options.store {
-            None if !current.is_empty() && !self.options.ignores_others => {
+            None if !current.is_empty() && !self.options.is_for_promotion => {
                 Err(Error::ForeignStore { primary: store.to_owned(), others: list(&current) })
             }
             Some(_) if current.iter().any(|id| is_chosen(id)) => Err(Error::OtherPrimary(store.to_owned())),
@@ -264,12 +272,13 @@ impl<'a> Follower<'a> {
     /// Returns whether the store must give up its data to become a standby. `version` is that of the first point.
     fn check_entry(&self, state: &RoleState, version: Option<u64>) -> Result<bool, Error> {
         let is_of_successor = version.is_none_or(|version| version > state.version + PROMOTION_GAP);
+        let discards = self.options.discards == Some(state.promoted_version);
         match state.role {
-            Role::Standby => Ok(self.options.discards),
-            _ if self.options.discards => Ok(true),
+            Role::Standby => Ok(discards),
+            _ if discards => Ok(true),
             Role::Primary if state.bytes == 0 && state.promoted_version == 0 => Ok(false),
-            Role::HandingOver | Role::HandedOver if is_of_successor => Ok(true),
-            role => Err(Error::HasOwnWrites(role)),
+            Role::HandedOver if is_of_successor => Ok(true),
+            role => Err(Error::HasOwnWrites { role, consent: state.promoted_version }),
         }
     }
 

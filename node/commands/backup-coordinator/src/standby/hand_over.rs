@@ -1,15 +1,16 @@
 //! Stops the writes of a primary for a planned switchover, or starts them again.
 //!
 //! ```text
-//!  hand over   entry `closing` ─▶ claim ─▶ close ─▶ a point after that ─▶ entry `hand-over`, with the locks
+//!  hand over   claim ─▶ entry `closing` ─▶ close ─▶ a point after that ─▶ entry `hand-over`, with the locks
 //!  cancel      claim ─▶ entry `cancel` ─▶ open
 //! ```
 //!
 //! # Invariants
 //!
-//! - The entry `hand-over` directly follows the log that the command has read before it closed the store. A cancellation claims the
-//!   store before it writes its entry. So either that entry prevents the hand-over, or the later claim prevents the opening.
-//! - The log has an unfinished switchover whenever the store is closed for one. So a cancellation at another URL fails.
+//! - Each command reads the log, then claims the store, and then appends. So of two concurrent commands, the other's entry stops
+//!   one, or the later claim stops the earlier one's change of the store.
+//! - The entry `hand-over` directly follows its own `closing`.
+//! - A closed partition stores the run of a `closing`. So a command at another URL fails, and can't open the store.
 
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ impl<'a> HandOver<'a> {
         if !tail.stores(&log).contains_key(id.as_str()) {
             return Err(Error::OtherArchive(id));
         }
+        check_switchover(&log, &state)?;
         Ok(Self { writer, log, tail, state, id })
     }
 
@@ -81,20 +83,16 @@ impl<'a> HandOver<'a> {
     /// Closes the store, and archives its last point.
     pub async fn run(mut self) -> Result<HandedOver, Error> {
         let admin = &self.writer.store.admin;
-        match (self.state.role, self.log.last_of(&self.id).map(|(_, entry)| &entry.event)) {
-            (Role::HandingOver, Some(&RoleEvent::HandOver { point_ms, .. })) => {
-                return Ok(HandedOver { time_ms: point_ms, locks: None });
-            }
-            (_, Some(RoleEvent::Closing)) => {}
-            (Role::HandingOver, _) => return Err(Error::OtherSwitchover),
-            _ => self.append(RoleEvent::Closing, &[]).await?,
+        if let (Role::HandingOver, Some(&RoleEvent::HandOver { point_ms, .. })) = (self.state.role, self.last_event()) {
+            return Ok(HandedOver { time_ms: point_ms, locks: None });
         }
         // The search for the newest point lists all marks, so it precedes the time without writes.
         let is_recent = |newest: Moment| newest.time_ms + MAX_INTERVAL_MS > now_ms();
         let has_archiver = self.tail.has_chain(&self.id)
             && !admin.moments().await?.is_empty()
             && self.tail.newest(&self.id).await.is_ok_and(is_recent);
-        let mut run = Run::claim(admin, &self.state).await?;
+        let mut run = self.claim().await?;
+        self.append(RoleEvent::Closing { run: run.number }, &[]).await?;
         run.step(Step::HandingOver).await?;
         self.writer.observer.notify(Event::Closed);
         let (writer, closed) = (self.writer, &run.state.closed_versions);
@@ -118,16 +116,21 @@ impl<'a> HandOver<'a> {
 
     /// Opens the store again. Returns false if it had no switchover.
     pub async fn cancel(mut self) -> Result<bool, Error> {
-        let last = self.log.last_of(&self.id).map(|(_, entry)| &entry.event);
-        match (self.state.role, last) {
-            (_, Some(RoleEvent::Closing | RoleEvent::HandOver { .. }))
-            | (Role::HandingOver, Some(RoleEvent::Cancel)) => {}
-            (Role::HandingOver, _) => return Err(Error::OtherSwitchover),
-            _ => return Ok(false),
+        if self.state.role == Role::Primary && !matches!(self.last_event(), Some(RoleEvent::Closing { .. })) {
+            return Ok(false);
         }
-        let mut run = Run::claim(&self.writer.store.admin, &self.state).await?;
+        let mut run = self.claim().await?;
         self.append(RoleEvent::Cancel, &[]).await?;
         run.step(Step::Open).await.map(|()| true)
+    }
+
+    fn last_event(&self) -> Option<&RoleEvent> {
+        self.log.last_of(&self.id).map(|(_, entry)| &entry.event)
+    }
+
+    async fn claim(&self) -> Result<Run<'a>, Error> {
+        let run = Run::claim(&self.writer.store.admin, &self.state).await?;
+        check_switchover(&self.log, &run.state).map(|()| run)
     }
 
     async fn append(&mut self, event: RoleEvent, locks: &[Record]) -> Result<(), Error> {
@@ -153,6 +156,11 @@ impl<'a> HandOver<'a> {
             sleep(POLL).await;
         }
     }
+}
+
+fn check_switchover(log: &RoleLog, state: &RoleState) -> Result<(), Error> {
+    let is_known = state.role == Role::Primary || log.has_closing(&state.cluster.0.to_string(), state.closed_by);
+    if is_known { Ok(()) } else { Err(Error::OtherSwitchover) }
 }
 
 /// Returns the held locks. A closed store grants none, so no other lock can be held later.

@@ -77,8 +77,13 @@ impl<'a> Promoter<'a> {
         let mut archive = None;
         if let Some(repository) = repository {
             // A foreign store in the archive must not prevent a promotion.
-            let options = Options { ignores_others: true, ..Options::default() };
-            archive = Some((repository, Follower::new(store, repository, options, observer).await?));
+            let options = Options { is_for_promotion: true, ..Options::default() };
+            match Follower::new(store, repository, options, observer).await {
+                Err(Error::Repository(error)) if wish.is_separate && !wish.is_latest => {
+                    observer.notify(Event::Surprise(&Surprise::NotRecorded(error)));
+                }
+                follower => archive = Some((repository, follower?)),
+            }
         }
         Ok(Self { store, archive, wish, observer })
     }
@@ -100,19 +105,20 @@ impl<'a> Promoter<'a> {
         if let Some((_, _, point_ms)) = check(log, point, self.wish)? {
             return Ok(Some(Plan { time_ms: point_ms.max(point.time_ms), is_planned: true, ..plan }));
         }
-        plan.is_closing = log.last_of(&plan.primary).is_some_and(|(_, entry)| entry.event == RoleEvent::Closing);
+        plan.is_closing =
+            log.last_of(&plan.primary).is_some_and(|(_, entry)| matches!(entry.event, RoleEvent::Closing { .. }));
         // The entry must be in the repository that the primary reads.
-        if !follower.has_store(&plan.primary).await? && !self.wish.is_separate {
+        if !self.wish.is_separate && !follower.has_store(&plan.primary).await? {
             return Err(Error::OtherArchive(plan.primary));
         }
-        // Damage after the standby's point must not prevent its promotion.
-        if follower.find(&state, None).await.is_ok_and(|advance| advance.is_some())
-            && let Ok(newest) = repository.resolve_in(Some(&plan.primary), &Target::Latest).await
-        {
-            match self.wish.is_latest {
-                true => plan.time_ms = newest.time_ms,
-                false => plan.newest_ms = Some(newest.time_ms),
-            }
+        let newest_ms = async {
+            let Some(_) = follower.find(&state, None).await? else { return Ok(None) };
+            Ok::<_, Error>(Some(repository.resolve_in(Some(&plan.primary), &Target::Latest).await?.time_ms))
+        };
+        match (newest_ms.await, self.wish.is_latest) {
+            (newest_ms, true) => plan.time_ms = newest_ms?.unwrap_or(plan.time_ms),
+            // Damage after the standby's point must not prevent its promotion.
+            (newest_ms, false) => plan.newest_ms = newest_ms.ok().flatten(),
         }
         Ok(Some(plan))
     }
@@ -147,6 +153,10 @@ impl<'a> Promoter<'a> {
                     check(&follower.log, point, self.wish)?.filter(|(_, version, _)| point.version >= *version);
                 if hand_over.is_none() && self.wish.needs_hand_over {
                     return Err(Error::NoHandOver);
+                }
+                if let Some((number, ..)) = hand_over {
+                    // After the entry, damaged locks would leave both stores without writes.
+                    follower.log.locks(number).await?;
                 }
                 let (successor, hand_over) = (state.cluster.0.to_string(), hand_over.map(|(number, ..)| number));
                 let promotion =
@@ -199,7 +209,7 @@ impl<'a> Promoter<'a> {
             match follower.advance(&state, false).await? {
                 Progress::Advanced => {}
                 Progress::Busy => sleep(BUSY_DELAY).await,
-                Progress::AtEnd if follower.find_again(&state).await? => {}
+                Progress::AtEnd if follower.find_again(&state).await? => sleep(BUSY_DELAY).await,
                 Progress::AtEnd => return Err(Error::PointMissing { time_ms: plan.time_ms }),
             }
         }

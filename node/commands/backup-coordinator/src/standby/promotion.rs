@@ -10,7 +10,11 @@ use crate::role::Run;
 /// Returns the promotion of this standby, if the log has it and the store does not.
 pub(super) fn unfinished<'a>(log: &'a RoleLog, state: &RoleState) -> Option<&'a Promotion> {
     let (own, point) = (state.cluster.0.to_string(), state.point.as_ref()?);
-    log.replacement(&point.store.0.to_string(), point.version).map(|(_, it)| it).filter(|it| it.successor == own)
+    let (_, promotion) = log.replacement(&point.store.0.to_string(), point.version)?;
+    // The store may have had this promotion earlier, and have become a standby again.
+    let is_new =
+        promotion.version > state.promoted_version || promotion.version == state.promoted_version && !state.is_uniform;
+    (promotion.successor == own && is_new).then_some(promotion)
 }
 
 /// Stores the locks of the hand-over in all partitions, before any of them can grant one.

@@ -122,12 +122,12 @@ impl Standby {
     }
 
     fn close(&mut self, parts: &mut Parts<'_>, reason: Reason) -> Result<(), Error> {
-        let version = match *self.role() {
-            Role::Primary => parts.context.version(),
-            Role::Closed { version, .. } => version,
+        let (version, run) = match *self.role() {
+            Role::Primary => (parts.context.version(), self.stored.run),
+            Role::Closed { version, run, .. } => (version, run),
             Role::Standby { .. } => return Ok(()),
         };
-        self.stored.role = Role::Closed { reason, version };
+        self.stored.role = Role::Closed { reason, version, run };
         if parts.locks.waiting() > 0 && !planted(Bug::ClosedStoreGrantsLocks) {
             parts.locks.clear_queues(&mut parts.context)?;
         }

@@ -34,7 +34,7 @@ encodings! {
     }
     enum Role {
         1 => Primary,
-        2 => Closed { reason: Reason, version: u64 },
+        2 => Closed { reason: Reason, version: u64, run: u64 },
         3 => Standby { point: Option<Point>, next: Option<(Point, Stage)> },
     }
     enum Reason {

@@ -113,6 +113,8 @@ pub enum Role {
         reason: Reason,
         /// Version of the entry that has closed it. A moment with a higher version has all its writes.
         version: u64,
+        /// The run that has closed it. The repository of a switchover has the same number.
+        run: u64,
     },
     Standby {
         /// The last complete point. `None` during the first copy.

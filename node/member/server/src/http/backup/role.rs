@@ -185,6 +185,7 @@ fn describe<R: Router>(edge: &Edge<R>, statuses: &[Status]) -> Result<Response, 
         version: highest(|status| status.version),
         bytes: statuses.iter().map(|status| status.bytes).sum(),
         closed_versions: statuses.iter().map(closed).collect::<Option<_>>().unwrap_or_default(),
+        closed_by: highest(|status| if let Role::Closed { run, .. } = status.role { run } else { 0 }),
         leaders: leader_addresses(edge, &map),
     }))
 }
