@@ -25,6 +25,7 @@ pub mod quantity;
 mod reference;
 mod schema;
 pub mod security;
+pub mod standby;
 pub mod storage_access;
 #[cfg(feature = "kubernetes")]
 pub mod storage_backup;

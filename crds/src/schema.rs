@@ -39,7 +39,6 @@ pub(crate) fn lifetime(_: &mut SchemaGenerator) -> Schema {
 }
 
 /// The name of a StorageCluster in the same namespace.
-#[cfg(feature = "kubernetes")]
 pub(crate) fn cluster_name(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": r"^[a-z]([-a-z0-9]*[a-z0-9])?$", "maxLength": 40 })
 }

@@ -20,6 +20,7 @@ use crate::integrity::IntegrityStatus;
 #[cfg(not(feature = "kubernetes"))]
 use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
 use crate::security::{Access, Clients, Security, SecurityStatus, Tls, TlsClients};
+use crate::standby::{HandOver, HandOverStatus, RoleStatus, Standby, StandbyStatus};
 use crate::{quantity, schema};
 
 /// Maximum number of members of a store.
@@ -52,9 +53,12 @@ pub const MAX_REPLICAS: i32 = 1000;
     printcolumn(name = "Status", type_ = "string", json_path = ".status.phase", description = "Current activity of the operator"),
     printcolumn(name = "Available", type_ = "string", json_path = r#".status.conditions[?(@.type=="Available")].status"#, description = "Whether the store serves all keys"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Role", type_ = "string", json_path = ".status.role.name", description = "Whether the store is a primary or a standby"),
+    printcolumn(name = "Lag", type_ = "date", json_path = ".status.role.lastPoint", description = "Age of a standby's last point"),
     printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Reason why the next step waits", priority = 1),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "Explanation of the current step or wait, and what to do", priority = 1),
     validation = Rule::new("!has(oldSelf.spec.restore) || has(self.spec.restore) || (has(self.status) && has(self.status.restore) && has(self.status.restore.phase) && self.status.restore.phase in ['Completed', 'Skipped'])").message("restore can't be removed before it has finished, because the store may have only a part of the keys: correct it, or delete the StorageCluster"),
+    validation = Rule::new("!has(self.spec.alias) || self.spec.alias != self.metadata.name").message("alias must be the name of another StorageCluster"),
     validation = Rule::new("self.metadata.name.size() <= 40").message("metadata.name must have at most 40 characters, because it is the prefix of member names"),
     validation = Rule::new("!self.metadata.name.endsWith('-members')").message("metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("metadata.name must begin with a letter and contain only lowercase letters, digits and dashes, because it is used as a Service name")
@@ -69,6 +73,11 @@ pub const MAX_REPLICAS: i32 = 1000;
         .message("tls.clients Required needs certificates on all members: tls.members must not be Off"),
     validation = Rule::new("!has(self.restore) || has(oldSelf.restore)")
         .message("restore can't be added to an existing store: create a new StorageCluster with it"),
+    validation = Rule::new("!has(self.standby) || (!has(self.restore) && !has(self.handOver))")
+        .message("standby can't be combined with restore or handOver: remove the field that has finished"),
+    validation = Rule::new("!has(self.alias) || !has(self.standby) || !has(self.standby.promote) || self.standby.promote != 'Separate'")
+        .message("a separate copy would take the applications of the primary: remove alias"),
+    validation = Rule::new("!has(self.alias) || !self.alias.endsWith('-members')").message("alias must not end in -members"),
 ))]
 pub struct StorageClusterSpec {
     /// Number of members (pods). It must be at least replicationFactor. The store stays available while it scales.
@@ -83,11 +92,11 @@ pub struct StorageClusterSpec {
     #[schemars(range(min = 1, max = 7))]
     #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd (1, 3, 5 or 7): an even number uses an extra replica without tolerating an extra failure")))]
     pub replication_factor: i32,
-    /// Number of partitions that the keys are divided into. It must be a power of two, and it can't be changed later.
+    /// Number of partitions that the keys are divided into. It must be a power of two, and only a move to a standby changes it.
     /// Choose several times the largest number of members that you expect. Default: 128. Range: 1 to 4096.
     #[serde(default = "partitions")]
     #[schemars(range(min = 1, max = 4096))]
-    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed after the StorageCluster is created")))]
+    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed after the StorageCluster is created: move to a standby with the new number, see docs/standby.md")))]
     #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]").message("partitions must be a power of two from 1 to 4096")))]
     pub partitions: i32,
     /// Container image of the members. Changing it restarts the members one at a time. Upgrading the operator does not
@@ -143,6 +152,20 @@ pub struct StorageClusterSpec {
     /// field until then, and remove it afterwards, but you can't add it later. See docs/backups-kubernetes.md
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
+    /// Makes the store a standby: it follows the archive of another store, and rejects writes until it is promoted.
+    /// Removing the field stops the following, and promotes nothing. See docs/standby.md
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Standby>,
+    /// Stops all writes, and archives a last point for a standby with promote: Planned. Until that promotion, removing the
+    /// field opens the store again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hand_over: Option<HandOver>,
+    /// Name of the primary's StorageCluster in this namespace. This store gets its CA, and the StorageAccess and
+    /// StorageKeyspace resources that name it. After a promotion, it also gets its Service, so applications need no
+    /// change. Keep the field while any manifest has that name. Example: demo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::cluster_name")]
+    pub alias: Option<String>,
     /// Creates a StorageBackup when this resource is deleted. The store keeps running until the backup is complete, or
     /// until you remove this field. Deleting the whole namespace makes no backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -566,6 +589,15 @@ pub struct StorageClusterStatus {
     /// Progress of spec.finalBackup. Absent until this resource is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub final_backup: Option<Progress>,
+    /// Whether the store is a primary or a standby. Absent with an image that has no standbys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleStatus>,
+    /// Progress of spec.standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
+    /// Progress of spec.handOver, or of its cancellation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hand_over: Option<HandOverStatus>,
     /// Conditions of the store. Each is True in the following case:
     ///
     /// - Available: the store serves all keys through its Service.
@@ -584,6 +616,7 @@ pub struct StorageClusterStatus {
     ///   StoreRefuses).
     /// - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
     /// - Restored: the store has received all keys of the backup. Only with spec.restore.
+    /// - Following: the standby has a recent point. Only with spec.standby, until the promotion.
     /// - Ready: the store is available, and matches the spec or is paused. It is also True for a hibernated store. Flux and
     ///   other users of kstatus read it.
     /// - Stalled: the store can't become ready without help. Absent otherwise.

@@ -65,6 +65,9 @@ pub fn status(
         security: before.security.clone(),
         restore: before.restore.clone(),
         final_backup: before.final_backup.clone(),
+        role: before.role.clone(),
+        standby: before.standby.clone(),
+        hand_over: before.hand_over.clone(),
         conditions: Vec::new(),
     };
     status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
