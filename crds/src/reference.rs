@@ -26,7 +26,7 @@ In headings, `[]` means each item of a list, and `*` means each value of a map.
 ";
 
 /// Paths and names of embedded Kubernetes types. Kubernetes documents their fields.
-const KUBERNETES_TYPES: [(&str, &str); 11] = [
+const KUBERNETES_TYPES: [(&str, &str); 13] = [
     ("spec.destination.env[]", "EnvVar"),
     ("spec.destination.resources", "ResourceRequirements"),
     ("spec.finalBackup.destination.env[]", "EnvVar"),
@@ -37,6 +37,8 @@ const KUBERNETES_TYPES: [(&str, &str); 11] = [
     ("spec.resources", "ResourceRequirements"),
     ("spec.restore.source.env[]", "EnvVar"),
     ("spec.restore.source.resources", "ResourceRequirements"),
+    ("spec.standby.from.env[]", "EnvVar"),
+    ("spec.standby.from.resources", "ResourceRequirements"),
     ("status.conditions[]", "Condition"),
 ];
 

@@ -1,4 +1,4 @@
-//! Builds the Jobs that run `annulus backup`. Pure.
+//! Builds the Jobs that run `annulus backup` and `annulus standby`. Pure.
 //!
 //! The pods have another name label than members, so no Service or disruption budget of the store selects them. The label
 //! `managed-by` keeps the sidecar out.
@@ -43,6 +43,10 @@ pub(crate) enum Task {
     RestoreKeyspace,
     Archive,
     Verify,
+    Follow,
+    Promote,
+    HandOver,
+    CancelHandOver,
 }
 
 /// Returns a text that distinguishes a resource from earlier ones with its name.
@@ -74,6 +78,10 @@ impl Task {
             Self::RestoreKeyspace => "keyspace",
             Self::Archive => "archive",
             Self::Verify => "verify",
+            Self::Follow => "follow",
+            Self::Promote => "promote",
+            Self::HandOver => "handover",
+            Self::CancelHandOver => "cancel",
         }
     }
 
@@ -84,7 +92,23 @@ impl Task {
             Self::Restore | Self::RestoreKeyspace => &["restore"],
             Self::Archive => &["create", "--continuous"],
             Self::Verify => &["verify"],
+            Self::Follow => &["follow"],
+            Self::Promote => &["promote", "--yes"],
+            Self::HandOver | Self::CancelHandOver => &["hand-over", "--yes"],
         }
+    }
+
+    fn changes_role(self) -> bool {
+        matches!(self, Self::Follow | Self::Promote | Self::HandOver | Self::CancelHandOver)
+    }
+
+    /// Whether the Job has no deadline, and restarts its container after each error.
+    fn is_endless(self) -> bool {
+        self == Self::Archive || self.changes_role()
+    }
+
+    fn has_probe(self) -> bool {
+        matches!(self, Self::Archive | Self::Follow)
     }
 
     /// Builds the Job. `options` select the backup. With `omits_user`, the platform assigns the user.
@@ -125,7 +149,7 @@ impl Task {
             "spec": self.pod(&namespace, store, location, options),
         }});
         spec["template"]["spec"]["securityContext"] = security_context(location, omits_user);
-        if self == Self::Archive {
+        if self.is_endless() {
             spec["backoffLimit"] = json!(i32::MAX);
             // An evicted pod must be gone before the next one writes to the archive.
             spec["podReplacementPolicy"] = json!("Failed");
@@ -155,7 +179,7 @@ impl Task {
             "name": CONTAINER,
             "image": store.image,
             "imagePullPolicy": store.pull_policy.map(PullPolicy::name),
-            "command": ["/annulus", "backup"],
+            "command": ["/annulus", if self.changes_role() { "standby" } else { "backup" }],
             "args": self.arguments(namespace, store, location, options),
             "envFrom": Vec::from_iter(location.credentials_secret.iter().map(|name| json!({"secretRef": {"name": name}}))),
             "env": environment(location),
@@ -165,14 +189,14 @@ impl Task {
             // An older image has no `backup` command, and reports that only in its log.
             "terminationMessagePolicy": "FallbackToLogsOnError",
         });
-        if self == Self::Archive {
+        if self.has_probe() {
             let request = json!({"path": Route::Ready.path(), "port": PROBE_PORT});
             container["readinessProbe"] = json!({"httpGet": request, "periodSeconds": 5, "timeoutSeconds": 3});
         }
         let admin = has_token.then(|| security::admin_service_account(&store.name));
         let template = &store.template;
         json!({
-            "restartPolicy": if self == Self::Archive { "OnFailure" } else { "Never" },
+            "restartPolicy": if self.is_endless() { "OnFailure" } else { "Never" },
             "serviceAccountName": location.service_account_name.clone().or(admin),
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
@@ -221,7 +245,7 @@ impl Task {
             // An earlier pod may have finished the restore without reporting it.
             arguments.push("--skip-if-restored".to_owned());
         }
-        if self == Self::Archive {
+        if self.has_probe() {
             arguments.push(format!("--listen=[::]:{PROBE_PORT}"));
         }
         arguments

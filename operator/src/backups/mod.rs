@@ -1,4 +1,4 @@
-//! Runs the backups, the schedules, the restore and the final backup of each store.
+//! Runs the backups, the schedules, the restore, the final backup and the changes of the role of each store.
 //!
 //! ```text
 //!  schedule ─▶ StorageBackup ◀─ cluster: final backup
@@ -7,6 +7,8 @@
 //!     ▼             ▼              ▼
 //!  archive,   create, delete    restore         Jobs that run `annulus backup`
 //!  verify
+//!
+//!  role_round ─▶ standby, hand_over ─▶ Jobs that run `annulus standby`
 //! ```
 //!
 //! These rounds have their own queue. One round handles all resources that name one store, which does not have to exist.
@@ -26,13 +28,16 @@
 mod backup;
 pub(crate) mod cluster;
 mod cron;
+mod hand_over;
 pub(crate) mod job;
 pub(crate) mod outcome;
 pub(crate) mod report;
 pub(crate) mod requests;
 mod retention;
+mod role_round;
 mod round;
 mod schedule;
+mod standby;
 pub(crate) mod store;
 mod verification;
 

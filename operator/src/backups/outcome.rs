@@ -241,6 +241,9 @@ fn error(exit: &ContainerStateTerminated) -> String {
         None if exit.reason.as_deref() == Some("OOMKilled") => {
             "the pod needs more memory: raise resources.limits.memory of the destination or source".to_owned()
         }
+        None if log.contains("unrecognized subcommand 'standby'") => {
+            "the store's image has no standbys: set its spec.image to a newer release".to_owned()
+        }
         None if log.contains("unrecognized subcommand") => {
             "the store's image can't make backups: set its spec.image to a newer release".to_owned()
         }

@@ -1,11 +1,12 @@
 //! Requests to the API server for the Jobs and resources of one namespace.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use annulus_crds::backup::{CaBundle, ENCRYPTION_KEY, FINALIZER, Location};
 use annulus_crds::storage_access::Can;
 use annulus_crds::storage_backup::DeletionPolicy;
-use annulus_crds::{StorageAccess, StorageBackup, security};
+use annulus_crds::{StorageAccess, StorageBackup, StorageCluster, StorageClusterStatus, security};
 use annulus_tls::Certificate;
 use jiff::fmt::rfc2822;
 use k8s_openapi::NamespaceResourceScope;
@@ -13,6 +14,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, ServiceAccount};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::client::Body;
+use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,6 +26,7 @@ use super::outcome::{Run, Step, Stranded};
 use super::report::Cause;
 use super::store::Store;
 use crate::context::Context;
+use crate::kubernetes::events;
 use crate::kubernetes::nodes::is_node_down;
 use crate::resources::field_managers;
 use crate::text::chain;
@@ -103,6 +106,27 @@ impl Requests<'_> {
         });
         let parameters = PatchParams::apply(field_managers::BACKUPS).force();
         self.api::<K>().patch_status(&name, &parameters, &Patch::Apply(applied)).await
+    }
+
+    /// Changes the fields of a store's status that these rounds own. An apply removes the fields that it omits.
+    pub(super) async fn change_cluster_status(
+        &self,
+        resource: &StorageCluster,
+        change: impl FnOnce(&mut StorageClusterStatus),
+    ) -> kube::Result<StorageCluster> {
+        let mut status = resource.status.clone().unwrap_or_default();
+        change(&mut status);
+        let status = json!(status);
+        let own = ["restore", "finalBackup", "standby", "handOver"].into_iter();
+        let own = BTreeMap::from_iter(own.filter_map(|field| Some((field, status.get(field)?))));
+        self.write_status(resource, &own).await
+    }
+
+    /// Logs a note, and publishes it as an event.
+    pub(super) async fn publish(&self, resource: &impl Object, is_normal: bool, reason: &str, note: &str) {
+        tracing::info!(namespace = self.namespace, name = resource.name_any(), reason, "{note}");
+        let kind = if is_normal { EventType::Normal } else { EventType::Warning };
+        events::publish(&self.context.recorder, &resource.object_ref(&()), kind, reason, note).await;
     }
 
     /// Reads a Job, and then its pods.

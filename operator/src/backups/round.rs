@@ -6,24 +6,25 @@ use std::time::Duration;
 
 use annulus_crds::backup::{Location, Progress, SCHEDULE_LABEL, phases};
 use annulus_crds::storage_cluster::PodTemplate;
-use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageCluster};
+use annulus_crds::{
+    StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageCluster, StorageClusterStatus,
+};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
-use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
-use serde_json::json;
 
 use super::job::{PROBE_PORT, Task};
 use super::outcome::{Run, State, Step};
 use super::report::{self, Cause, RECONCILING, STALLED};
 use super::requests::{Object, Requests, rejected};
+use super::role_round::RoleRound;
 use super::store::Store;
 use super::{backup, cluster, schedule};
 use crate::context::Context;
 use crate::custom_resources::backups::awaits_restore;
 use crate::custom_resources::hibernation::{HIBERNATED, hibernates};
-use crate::kubernetes::events;
+use crate::custom_resources::roles::NOT_PRIMARY;
 use crate::metrics::backups::Sample;
 use crate::queue::{Key, Outcome};
 use crate::stores::address;
@@ -37,8 +38,17 @@ const QUIET: Duration = Duration::from_secs(60);
 /// The operator uses the time of the API server if its own clock is ahead by more than this.
 const MAX_CLOCK_LEAD_S: i64 = 60;
 /// Reasons that need no event.
-const USUAL: [&str; 8] =
-    ["PodStarting", "Running", "Removing", "ClusterNotReady", "ArchiveBehind", "Scheduled", "Suspended", HIBERNATED];
+const USUAL: [&str; 9] = [
+    "PodStarting",
+    "Running",
+    "Removing",
+    "ClusterNotReady",
+    "ArchiveBehind",
+    "Scheduled",
+    "Suspended",
+    HIBERNATED,
+    NOT_PRIMARY,
+];
 
 /// The time until a resource needs its next round. `None`: only after a change.
 type Again = kube::Result<Option<Duration>>;
@@ -53,12 +63,15 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     let (mut backups, mut schedules) = (caches.backups.state(), caches.schedules.state());
     backups.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
     schedules.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
-    if resource.as_deref().is_some_and(hibernates) {
-        // This changes only the copies of this round.
-        schedules.iter_mut().for_each(|schedule| Arc::make_mut(schedule).spec.suspend = true);
+    for schedule in &mut schedules {
+        if resource.as_deref().is_some_and(|it| hibernates(it) || schedule::role_blocker(it, schedule).is_some()) {
+            // This changes only the copy of this round.
+            Arc::make_mut(schedule).spec.suspend = true;
+        }
     }
     let round = Round {
         requests: Requests { context, namespace },
+        resource: resource.as_deref(),
         store: Store::with_data(name, resource.as_deref()),
         now_s: (context.defaults.clock)().as_second(),
     };
@@ -68,6 +81,9 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     }
     if let Some(resource) = &resource {
         results.push(round.cluster(resource).await);
+        results.push(
+            RoleRound { requests: round.requests, schedules: &schedules, now_s: round.now_s }.run(resource).await,
+        );
     }
     for schedule in schedules.iter().filter(|schedule| schedule.metadata.deletion_timestamp.is_none()) {
         // Without the complete list, backups could overlap.
@@ -99,6 +115,7 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
 
 struct Round<'a> {
     requests: Requests<'a>,
+    resource: Option<&'a StorageCluster>,
     /// The store, or the reason why it can't be backed up.
     store: Result<Store, Cause>,
     now_s: i64,
@@ -179,7 +196,8 @@ impl Round<'_> {
         }
         if let Some(backup) = &plan.create {
             requests.create(backup).await?;
-            self.publish(resource, true, "BackupCreated", &format!("created StorageBackup {}", backup.name_any()))
+            self.requests
+                .publish(resource, true, "BackupCreated", &format!("created StorageBackup {}", backup.name_any()))
                 .await;
         }
         if plan.status != before {
@@ -188,14 +206,14 @@ impl Round<'_> {
         }
         if let skipped @ 1.. = plan.status.skipped_runs - before.skipped_runs {
             let note = format!("scheduled times that have passed without a backup: {skipped}");
-            self.publish(resource, false, "BackupsSkipped", &note).await;
+            self.requests.publish(resource, false, "BackupsSkipped", &note).await;
         }
         requests.take(plan.archiver.as_ref(), archiver.as_ref()).await?;
         requests.take(plan.verifier.as_ref(), verifier.as_ref()).await?;
         if let Some(backup) = plan.expire {
             requests.expire(backup).await?;
             let note = format!("deleting StorageBackup {} and its data", backup.name_any());
-            self.publish(resource, true, "BackupExpired", &note).await;
+            self.requests.publish(resource, true, "BackupExpired", &note).await;
         }
         let is_polled = observed.blocker.is_some() || resource.spec.continuous || observed.verifier.is_some();
         let delay = if plan.archiver.is_some() || plan.verifier.is_some() {
@@ -239,7 +257,7 @@ impl Round<'_> {
             backups: own.collect(),
             in_use: cluster::backups_in_use(resource, &requests.context.caches.clusters.state(), backups),
             has_store: self.store.is_ok(),
-            blocker,
+            blocker: self.resource.and_then(|store| schedule::role_blocker(store, resource)).or(blocker),
             archiver,
             periods,
             verifier,
@@ -324,18 +342,15 @@ impl Round<'_> {
         if before == Some(now) {
             return Ok(());
         }
-        // An apply removes the fields that it omits.
-        let mut status = json!({field: now});
-        if let Some(restore) =
-            resource.status.as_ref().and_then(|it| it.restore.as_ref()).filter(|_| field != "restore")
-        {
-            status["restore"] = json!(restore);
-        }
-        self.requests.write_status(resource, &status).await?;
+        let change = |status: &mut StorageClusterStatus| {
+            *(if field == "restore" { &mut status.restore } else { &mut status.final_backup }) = Some(now.clone());
+        };
+        self.requests.change_cluster_status(resource, change).await?;
         if before.is_none_or(|before| before.reason != now.reason) && !USUAL.contains(&&*now.reason) {
             let subject = if field == "restore" { "Restore" } else { "FinalBackup" };
             let reason = format!("{subject}{}", now.phase);
-            self.publish(resource, now.phase == phases::COMPLETED && now.warnings.is_empty(), &reason, &now.message)
+            self.requests
+                .publish(resource, now.phase == phases::COMPLETED && now.warnings.is_empty(), &reason, &now.message)
                 .await;
         }
         Ok(())
@@ -346,14 +361,10 @@ impl Round<'_> {
         let own = now.iter().filter(|condition| ![RECONCILING, STALLED].contains(&&*condition.type_));
         for condition in own.filter(|condition| !USUAL.contains(&&*condition.reason)) {
             if report::find(before, &condition.type_).is_none_or(|known| known.reason != condition.reason) {
-                self.publish(resource, condition.status == "True", &condition.reason, &condition.message).await;
+                self.requests
+                    .publish(resource, condition.status == "True", &condition.reason, &condition.message)
+                    .await;
             }
         }
-    }
-
-    async fn publish(&self, resource: &impl Object, is_normal: bool, reason: &str, note: &str) {
-        tracing::info!(namespace = self.requests.namespace, name = resource.name_any(), reason, "{note}");
-        let kind = if is_normal { EventType::Normal } else { EventType::Warning };
-        events::publish(&self.requests.context.recorder, &resource.object_ref(&()), kind, reason, note).await;
     }
 }

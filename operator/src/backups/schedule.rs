@@ -6,8 +6,11 @@
 use std::collections::BTreeSet;
 
 use annulus_crds::backup::SCHEDULE_LABEL;
+use annulus_crds::standby::{Promote, Role};
 use annulus_crds::storage_backup_schedule::Period;
-use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageBackupSpec};
+use annulus_crds::{
+    StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageBackupSpec, StorageCluster,
+};
 use kube::ResourceExt;
 
 use super::backup::{DATA_REMOVED, REMOVAL_FAILED, is_deleting};
@@ -16,6 +19,7 @@ use super::outcome::{Run, State, Step, starting};
 use super::report::{self, Cause, STALLED, seconds};
 use super::{retention, verification};
 use crate::custom_resources::hibernation::HIBERNATED;
+use crate::custom_resources::roles::{NOT_PRIMARY, role};
 use crate::metrics::backups::Sample;
 
 pub(super) const READY: &str = "Ready";
@@ -55,6 +59,21 @@ pub(super) fn archive_options(schedule: &StorageBackupSchedule) -> [String; 2] {
     [format!("--name={}.continuous", schedule.name_any()), format!("--keep-for={keep_for}")]
 }
 
+/// Returns the reason why the role of a store suspends its schedule. A backup of a standby or of a copy would stop the
+/// followers of the archive.
+pub(super) fn role_blocker(store: &StorageCluster, schedule: &StorageBackupSchedule) -> Option<Cause> {
+    let (name, to) = (role(store).name, &schedule.spec.destination);
+    if !matches!(name, Role::Primary | Role::HandingOver) {
+        return Some(Cause::new(
+            NOT_PRIMARY,
+            format!("the schedule runs when the store is a primary; its role is {name:?}"),
+        ));
+    }
+    let standby = store.spec.standby.as_ref().filter(|standby| standby.promote == Some(Promote::Separate))?;
+    let message = "the store is a separate copy, and this is the archive of its primary: choose another destination";
+    ((&standby.from.url, &standby.from.volume) == (&to.url, &to.volume)).then(|| Cause::new(NOT_PRIMARY, message))
+}
+
 pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>) -> Plan<'a> {
     let (spec, now_s) = (&schedule.spec, observed.now_s);
     let mut status = schedule.status.clone().unwrap_or_default();
@@ -63,8 +82,8 @@ pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>
     record_periods(&mut status, observed.periods.as_deref());
 
     let times = Times::of(spec);
-    let hibernated = observed.blocker.clone().filter(|cause| cause.reason == HIBERNATED);
-    let suspended = hibernated.or_else(|| spec.suspend.then(|| Cause::new("Suspended", "spec.suspend is true")));
+    let by_store = observed.blocker.clone().filter(|cause| [HIBERNATED, NOT_PRIMARY].contains(&cause.reason));
+    let suspended = by_store.or_else(|| spec.suspend.then(|| Cause::new("Suspended", "spec.suspend is true")));
     let blocker = suspended.or_else(|| times.as_ref().err().cloned()).or_else(|| observed.blocker.clone());
     let invalid = times.as_ref().err().cloned().or_else(|| Times::of_verification(spec)?.err());
     let times = times.ok().filter(|_| !spec.suspend);

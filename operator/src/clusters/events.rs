@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use annulus_crds::integrity::{DamageStatus, IntegrityStatus};
+use annulus_crds::standby::Role;
 use annulus_crds::{StorageCluster, StorageClusterStatus, auto_grow};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource;
@@ -68,6 +69,16 @@ fn changes(
                 if is.status == bad && is.reason != HIBERNATED { EventType::Warning } else { EventType::Normal };
             notices.push((event, is.reason, is.message));
         }
+    }
+    if let (Some(was), Some(is)) = (&before.role, &now.role)
+        && was.name != is.name
+    {
+        let event = if is.name == Role::Replaced { EventType::Warning } else { EventType::Normal };
+        notices.push((
+            event,
+            "RoleChanged".to_owned(),
+            format!("the role has changed from {:?} to {:?}", was.name, is.name),
+        ));
     }
     if let Some(is) = condition(now, auto_grow::CONDITION)
         .filter(|it| !matches!(&*it.reason, "BelowThreshold" | "Paused" | HIBERNATED))

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_client::node::Status;
 use annulus_client::{ClusterId, MemberId};
+use annulus_crds::standby::{Role, RoleStatus};
 use annulus_crds::storage_cluster::FaultStatus;
 use annulus_crds::{StorageClusterSpec, StorageClusterStatus};
 use k8s_openapi::jiff::Timestamp;
@@ -79,6 +80,10 @@ pub struct Cluster {
     pub volumes: WantedVolumes,
     /// Whether pods get default requests: the store is new, or its claims record that.
     pub has_default_requests: bool,
+    /// The last known role. A new store with `spec.standby` is a standby from the start.
+    pub role: Option<RoleStatus>,
+    /// Names whose applications the store serves: its own and its alias, unless another store does.
+    pub service_names: Vec<String>,
     /// Members to drain: they lose all replicas but remain members.
     pub drain: BTreeSet<String>,
     /// Members that leave first, in this order.
@@ -338,6 +343,11 @@ impl Cluster {
             (member.name.clone(), known)
         });
         self.known = known.collect();
+    }
+
+    /// Whether the store is a standby without a complete point.
+    pub fn awaits_first_copy(&self) -> bool {
+        self.role.as_ref().is_some_and(|role| role.name == Role::Standby && role.last_point.is_none())
     }
 
     /// The command that recovers this store.

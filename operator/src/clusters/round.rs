@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use annulus_crds::standby::phases::PROMOTING;
 use annulus_crds::{FINALIZER, StorageCluster, StorageClusterStatus};
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::events::EventType;
@@ -215,6 +216,7 @@ async fn publish_status(
         let api = Api::<StorageCluster>::namespaced(context.client.clone(), &observed.cluster.namespace);
         // The security rounds and the backup rounds write these fields.
         let own = StorageClusterStatus { security: None, restore: None, final_backup: None, ..now.clone() };
+        let own = StorageClusterStatus { standby: None, hand_over: None, ..own };
         let applied = json!({
             "apiVersion": StorageCluster::api_version(&()), "kind": StorageCluster::kind(&()),
             "metadata": {"name": name}, "status": own,
@@ -225,13 +227,19 @@ async fn publish_status(
     }
     let again = match (acted && !planned.is_empty(), &planned.wait) {
         (true, _) => SOON,
-        _ if observed.is_service_silent => SOON,
+        _ if observed.is_service_silent || awaits_role(&now) => SOON,
         // An immediate retry would be rejected again, and watches report most changes that would help.
         (false, Some(_)) if !observed.refused.is_empty() => QUIET,
         (false, Some(_)) => WAITING,
         (false, None) => QUIET,
     };
     Ok(Round { again, status: Some(now), acted: acted && !planned.is_empty() })
+}
+
+/// Whether a Job is about to change the role. Applications wait until the status has it.
+fn awaits_role(status: &StorageClusterStatus) -> bool {
+    status.standby.as_ref().is_some_and(|standby| standby.phase == PROMOTING)
+        || status.hand_over.as_ref().is_some_and(|hand_over| hand_over.schedule.is_some())
 }
 
 /// Formats an error with its causes and, if known, the remedy.

@@ -3,4 +3,5 @@
 pub mod backups;
 pub(crate) mod hibernation;
 pub(crate) mod keyspaces;
+pub(crate) mod roles;
 pub mod security_settings;

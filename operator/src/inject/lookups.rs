@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use annulus_crds::{StorageCluster, StorageKeyspace, inject};
 use k8s_openapi::api::core::v1::Namespace;
-use kube::api::{Api, ApiResource, DynamicObject};
+use kube::api::{Api, ApiResource, DynamicObject, ListParams};
 use kube::{Client, ResourceExt};
 use tokio::time::timeout;
 
@@ -93,7 +93,7 @@ impl Lookups {
         let resource = ApiResource::erase::<StorageCluster>(&());
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &resource);
         within(format!("the StorageCluster {namespace}/{name}"), async {
-            let Some(cluster) = api.get_opt(name).await? else { return Ok(Found::Missing) };
+            let Some(cluster) = serving(&api, name).await? else { return Ok(Found::Missing) };
             let spec = inject::relevant_spec(&cluster.data["spec"]).map_err(kube::Error::SerdeError)?;
             Ok(if !spec.admits_namespace(namespace, pod_namespace) {
                 Found::Missing
@@ -107,6 +107,20 @@ impl Lookups {
         })
         .await
     }
+}
+
+/// Returns the store with this name. If that is gone or is no primary, prefers one that has the name as its alias.
+async fn serving(api: &Api<DynamicObject>, name: &str) -> kube::Result<Option<DynamicObject>> {
+    let rank = |store: &DynamicObject| {
+        let role = store.data["status"]["role"]["name"].as_str();
+        (store.metadata.deletion_timestamp.is_none(), role.is_none_or(|role| role == "Primary"))
+    };
+    let own = api.get_opt(name).await?;
+    if own.as_ref().is_some_and(|own| rank(own) == (true, true)) {
+        return Ok(own);
+    }
+    let all = api.list(&ListParams::default()).await?;
+    Ok(all.into_iter().filter(|store| store.data["spec"]["alias"] == name).chain(own).max_by_key(rank))
 }
 
 async fn within<T>(what: String, lookup: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {

@@ -20,6 +20,7 @@ use super::Injection;
 use super::pod::Pod;
 use super::request::{Requested, Rules, by_default, requested};
 use crate::custom_resources::keyspaces::store_of;
+use crate::custom_resources::roles::names;
 use crate::kubernetes::caches::{Caches, Counts};
 use crate::kubernetes::sidecars::RUNNING;
 use crate::queue::Key;
@@ -56,7 +57,7 @@ fn usable_clusters(rules: &Rules, clusters: &[Arc<StorageCluster>]) -> BTreeMap<
     for cluster in clusters {
         let own = cluster.namespace().unwrap_or_default();
         for namespace in cluster.spec.access.namespaces.iter().chain([&own]).filter(|name| rules.watches(name)) {
-            usable.entry(namespace.clone()).or_default().insert(Key::of(cluster));
+            usable.entry(namespace.clone()).or_default().extend(names(cluster));
         }
     }
     usable

@@ -4,9 +4,8 @@
 //! that no limit has counted.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use annulus_crds::{StorageKeyspace, labels};
+use annulus_crds::labels;
 use kube::ResourceExt;
 
 use crate::backups::job::{JOB_LABEL, Task};
@@ -15,8 +14,8 @@ use crate::context::Context;
 use crate::queue::Key;
 use crate::text::chain;
 
-/// Returns whether all requests have succeeded. `resources` are those of the store.
-pub(super) async fn stop(context: &Context, store: &Key, resources: &[Arc<StorageKeyspace>]) -> bool {
+/// Returns whether all requests have succeeded.
+pub(super) async fn stop(context: &Context, store: &Key) -> bool {
     if !context.caches.keyspaces.is_complete() {
         return true;
     }
@@ -28,8 +27,12 @@ pub(super) async fn stop(context: &Context, store: &Key, resources: &[Arc<Storag
     });
     let names = pods.iter().filter_map(|pod| pod.labels().get(JOB_LABEL));
     let mut names = BTreeSet::from_iter(names.filter(|name| Task::RestoreKeyspace.has_job_name(name)));
-    for resource in resources {
-        names.remove(&Task::RestoreKeyspace.job_name(&**resource));
+    if names.is_empty() {
+        return true;
+    }
+    // A resource can name the store by its alias.
+    for resource in context.caches.keyspaces.state() {
+        names.remove(&Task::RestoreKeyspace.job_name(&*resource));
     }
     let (requests, mut has_succeeded) = (Requests { context, namespace: &store.namespace }, true);
     for job in names {

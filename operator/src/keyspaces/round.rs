@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use annulus_client::keyspaces::{Keyspace, List};
 use annulus_crds::security::{TlsClients, TlsMembers};
+use annulus_crds::standby::Role;
 use annulus_crds::storage_backup::DeletionPolicy;
 use annulus_crds::storage_keyspace::{DATA_FINALIZER, KeyspaceRestoreStatus, RESTORE_FINALIZER};
 use annulus_crds::{StorageCluster, StorageKeyspace, StorageKeyspaceStatus};
 use annulus_types::keyspace::Settings;
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::events::EventType;
-use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
@@ -24,6 +24,7 @@ use crate::backups::requests::Requests;
 use crate::backups::store::Store;
 use crate::context::Context;
 use crate::custom_resources::keyspaces::{is_admitted, is_bound, name_in_store};
+use crate::custom_resources::roles::{NOT_PRIMARY, role, serving};
 use crate::kubernetes::events;
 use crate::queue::{Key, Outcome};
 use crate::resources::field_managers;
@@ -69,8 +70,8 @@ struct Members {
 /// Runs one round. The store does not have to exist.
 pub async fn reconcile(context: &Context, security: &security::State, key: &Key) -> Outcome {
     let mut resources = context.caches.keyspaces_of(key);
-    let cluster = context.caches.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace));
-    let mut has_failed = !orphans::stop(context, key, &resources).await;
+    let cluster = serving(&context.caches.clusters.state(), key).cloned();
+    let mut has_failed = !orphans::stop(context, key).await;
     if resources.is_empty() {
         context.metrics.keyspaces().record(key, &[]);
         return if has_failed { Outcome::Failed } else { Outcome::Gone };
@@ -133,7 +134,10 @@ async fn members(
         );
         return Err(Cause::new("ClusterNotFound", message));
     };
-    Store::with_data(&key.name, Some(cluster))?;
+    Store::with_data(&cluster.name_any(), Some(cluster))?;
+    if role(cluster).name == Role::Standby && role(cluster).last_point.is_none() {
+        return Err(Cause::new(NOT_PRIMARY, "the store is a standby, and its first copy is not complete"));
+    }
     let status = cluster.status.clone().unwrap_or_default();
     let in_effect = status.security.unwrap_or_default();
     if status.format_level.is_some_and(|level| i64::from(level) < MIN_LEVEL) {
@@ -251,7 +255,9 @@ impl Round<'_> {
         quota_bytes: u64,
     ) -> Result<KeyspaceRestoreStatus, Stop> {
         self.refresh(resource).await?;
-        let (wanted, Key { namespace, name }) = (resource.spec.restore.clone().unwrap_or_default(), self.key);
+        store.check_primary()?;
+        let (wanted, Key { namespace, name }) =
+            (resource.spec.restore.clone().unwrap_or_default(), &Key::of(&store.cluster));
         let id = store.send(resource, KeyspaceAction::Get).await?.and_then(|keyspace| keyspace.id);
         let Some(status) = restore::current(resource).cloned() else {
             return Ok(restore::begin(resource, &wanted, id, self.now_s));
@@ -387,7 +393,19 @@ impl Members {
         if self.cluster.spec.paused {
             return Err(Stop::Wait(Cause::new("Paused", "the StorageCluster has spec.paused")));
         }
-        Ok(())
+        self.check_primary()
+    }
+
+    /// A standby gets its keyspaces and their settings from its primary.
+    fn check_primary(&self) -> Result<(), Stop> {
+        match role(&self.cluster).name {
+            Role::Primary => Ok(()),
+            name => {
+                let message =
+                    format!("only a primary can create, change or delete a keyspace, and the store's role is {name:?}");
+                Err(Stop::Wait(Cause::new(NOT_PRIMARY, message)))
+            }
+        }
     }
 
     /// Returns `None` if the keyspace does not exist.

@@ -24,11 +24,11 @@ const MAX_VERSIONS: usize = 16;
 /// The number of sidecars per version.
 pub type ByVersion = BTreeMap<String, u32>;
 
-/// Counts the sidecars of a cluster, in all namespaces.
-pub fn of(pods: &Cache<PartialObjectMeta<Pod>>, namespace: &str, cluster: &str) -> ByVersion {
+/// Counts the sidecars that name one of these clusters, in all namespaces.
+pub fn of(pods: &Cache<PartialObjectMeta<Pod>>, namespace: &str, clusters: &[String]) -> ByVersion {
     let mut counts = ByVersion::new();
     for pod in pods.state() {
-        let name_matches = pod.labels().get(inject::SIDECAR).is_some_and(|name| name == cluster);
+        let name_matches = pod.labels().get(inject::SIDECAR).is_some_and(|name| clusters.contains(name));
         let served = pod.labels().get(inject::CLUSTER_NAMESPACE).or(pod.metadata.namespace.as_ref());
         if !name_matches || served.is_none_or(|served| served != namespace) {
             continue;

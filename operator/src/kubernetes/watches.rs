@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::hash::Hash;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use annulus_crds::security::split_reference;
 use annulus_crds::{
@@ -26,6 +26,7 @@ use super::caches::{Cache, Caches, MissingSidecars};
 use super::sidecars;
 use super::troubles::Troubles;
 use crate::custom_resources::keyspaces::store_of;
+use crate::custom_resources::roles::related;
 use crate::queue::Key;
 
 /// The queue of each kind of round. The watches send the stores that need such a round.
@@ -38,7 +39,8 @@ pub(crate) struct Queues {
 
 /// Starts all watches and returns their caches. Empty `namespaces` means all.
 pub(crate) fn start(client: &Client, namespaces: &BTreeSet<String>, queues: &Queues, troubles: &Troubles) -> Caches {
-    let watch = Watch { client, namespaces, queues: std::slice::from_ref(&queues.clusters), troubles };
+    let stores = &Arc::default();
+    let watch = Watch { client, namespaces, queues: std::slice::from_ref(&queues.clusters), troubles, stores };
     let all_queues = [&queues.clusters, &queues.security, &queues.backups, &queues.keyspaces].map(Clone::clone);
     let all = Watch { queues: &all_queues, ..watch };
     let keyspace_troubles = Troubles::default();
@@ -48,7 +50,7 @@ pub(crate) fn start(client: &Client, namespaces: &BTreeSet<String>, queues: &Que
     let security = Watch { queues: std::slice::from_ref(&queues.security), ..watch };
     let access_troubles = Troubles::default();
     Caches {
-        clusters: all.clusters(),
+        clusters: stores.get_or_init(|| all.clusters()).clone(),
         accesses: Watch { troubles: &access_troubles, ..security }.accesses(),
         access_troubles,
         backups: backups
@@ -77,6 +79,8 @@ struct Watch<'a> {
     namespaces: &'a BTreeSet<String>,
     queues: &'a [mpsc::Sender<Key>],
     troubles: &'a Troubles,
+    /// For the stores that share a name.
+    stores: &'a Arc<OnceLock<Cache<StorageCluster>>>,
 }
 
 type Events<K> = BoxStream<'static, watcher::Result<watcher::Event<K>>>;
@@ -214,6 +218,7 @@ impl Watch<'_> {
     {
         let (reader, mut writer) = reflector::store();
         let (cached, queues, troubles) = (reader.clone(), self.queues.to_vec(), self.troubles.clone());
+        let stores = Arc::clone(self.stores);
         // Managed fields are about half of an object's size, and no reader of the caches needs them.
         let mut events = events.modify(|object| object.managed_fields_mut().clear()).boxed();
         tokio::spawn(async move {
@@ -232,7 +237,10 @@ impl Watch<'_> {
                 if !matches!(event, watcher::Event::Init) {
                     troubles.set(kind, None);
                 }
-                let keys: BTreeSet<Key> = objects.iter().filter_map(|object| key(object)).collect();
+                let mut keys: BTreeSet<Key> = objects.iter().filter_map(|object| key(object)).collect();
+                let mut aliased = stores.get().filter(|_| !keys.is_empty()).map(Cache::state).unwrap_or_default();
+                aliased.retain(|store| store.spec.alias.is_some());
+                keys.extend(keys.clone().iter().flat_map(|key| related(&aliased, key)));
                 for queue in &queues {
                     for key in &keys {
                         if queue.send(key.clone()).await.is_err() {

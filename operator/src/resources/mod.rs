@@ -4,7 +4,7 @@
 //! ```text
 //!             ┌─ for each member ─▶ Pod, PersistentVolumeClaim      both have the member's name
 //!  Facts ─────┤
-//!             └─ once ────────────▶ Service {cluster}               clients; members that are ready
+//!             └─ once ────────────▶ Service {cluster}               clients; members that are ready; also for an alias
 //!                                   Service {cluster}-members       the members' own addresses, ready or not
 //!                                   PodDisruptionBudget {cluster}
 //!                                   NetworkPolicy {cluster}
@@ -54,7 +54,7 @@ pub mod field_managers {
     pub const STATUS: &str = "annulus-operator/status";
     /// Certificates, CA bundles, the admin ServiceAccount, and `status.security`.
     pub const SECURITY: &str = "annulus-operator/security";
-    /// Jobs, the status of backups and schedules, `status.restore` and `status.finalBackup`.
+    /// Jobs, the status of backups and schedules, and the progress of restores, final backups, standbys and switchovers.
     pub const BACKUPS: &str = "annulus-operator/backups";
     /// The status of keyspaces.
     pub const KEYSPACES: &str = "annulus-operator/keyspaces";
@@ -96,6 +96,10 @@ pub struct Facts {
     pub kept_bytes: Option<u64>,
     /// Whether pods get default [`requests`]. Claims pass it on in the same way.
     pub has_default_requests: bool,
+    /// Whether new pods reject clients until the store has received a backup.
+    pub awaits_data: bool,
+    /// Names of the Services for clients that select this store.
+    pub service_names: Vec<String>,
 }
 
 /// The inputs of the NetworkPolicy that are not in the spec.

@@ -145,8 +145,8 @@ fn environment(facts: &Facts, member: &MemberName) -> Vec<EnvVar> {
         ("ANNULUS_ON_DAMAGE", "quarantine".to_owned()),
         ("ANNULUS_LOG_FORMAT", "json".to_owned()),
     ];
-    // The variable has no effect after the restore, so it is not part of the template digest.
-    let restore = facts.spec.restore.as_ref().map(|_| ("ANNULUS_AWAIT_RESTORE", "true".to_owned()));
+    // The variable has no effect after a restore or a promotion, so it is not part of the template digest.
+    let restore = facts.awaits_data.then(|| ("ANNULUS_AWAIT_RESTORE", "true".to_owned()));
     let given = facts.spec.settings.variables().chain(security_variables(facts)).chain(restore);
     let ours = about.into_iter().chain(given).map(|(name, value)| EnvVar {
         name: name.to_owned(),

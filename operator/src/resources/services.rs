@@ -5,10 +5,15 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{ADMIN_PORT, CLIENT_PORT, Facts, PEER_PORT};
 
-/// Builds the Service that gives clients one address for all ready members.
-pub fn client(facts: &Facts) -> Service {
+/// Builds all Services of a store.
+pub fn all(facts: &Facts) -> Vec<Service> {
+    [members(facts)].into_iter().chain(facts.service_names.iter().map(|name| client(facts, name))).collect()
+}
+
+/// Builds a Service that gives clients one address for all ready members.
+pub fn client(facts: &Facts, name: &str) -> Service {
     Service {
-        metadata: facts.metadata(facts.name.clone()),
+        metadata: facts.metadata(name.to_owned()),
         spec: Some(ServiceSpec {
             type_: Some("ClusterIP".to_owned()),
             selector: Some(facts.selector()),

@@ -27,6 +27,8 @@ pub(crate) fn default() -> Facts {
         spec_size: "10Gi".to_owned(),
         kept_bytes: None,
         has_default_requests: false,
+        awaits_data: false,
+        service_names: vec!["demo".to_owned()],
         security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
         network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
     }
@@ -59,7 +61,7 @@ fn parts(pod: Pod) -> (ObjectMeta, PodSpec, Container) {
 fn objects(facts: &Facts) -> Vec<Value> {
     let member = second(facts);
     let mut objects = vec![
-        json!(services::client(facts)),
+        json!(services::client(facts, &facts.name)),
         json!(services::members(facts)),
         json!(budget::budget(facts, 3, 1)),
         json!(volume::volume(facts, &member)),

@@ -1,5 +1,10 @@
 //! The operator's CA for one store. Its key never leaves the operator's namespace.
 //!
+//! # Why stores with one alias share their CA
+//!
+//! Their applications must reach the new primary with the bundle and the certificate that they already have. Each store keeps a
+//! copy, so the other can be deleted. Only the serving store replaces the CA, and the others then rotate to it.
+//!
 //! # Why a CA signs its successor
 //!
 //! Most clients of etcd read their CA bundle only at their start. The members' chain has the cross-signed certificates, so those
@@ -40,6 +45,19 @@ pub(super) async fn load(
     let validity = Validity::starting(now_s, request.ca_lifetime_s);
     let found = objects.read::<Secret>(objects.operator_namespace, &name).await?;
     let own = found.as_ref().filter(|secret| annotation(*secret, CLUSTER_UID) == uid);
+    let write = async |authority: Authority, cross_chain: String| {
+        let annotations = [(CLUSTER_UID, uid.as_str()), (annotations::ROTATE_CA, requested)];
+        let mut secret = objects.secret(objects.operator_namespace, &name, &authority.0, &annotations);
+        let data = secret.data.get_or_insert_default();
+        data.insert(CROSS_SIGNED_KEY.to_owned(), ByteString(cross_chain.clone().into_bytes()));
+        if found.is_none() {
+            check_cluster(objects).await?;
+        }
+        objects.write(found.as_ref(), &secret).await.map(|_| (authority, cross_chain))
+    };
+    if let Some((authority, cross_chain)) = of_owner(objects, request, own.is_some()).await? {
+        return write(authority, cross_chain).await;
+    }
     let cross_chain = own.and_then(|secret| text(secret, CROSS_SIGNED_KEY)).unwrap_or_default();
     if let Some(secret) = own
         && let Some(pair) = pair(secret)
@@ -60,21 +78,34 @@ pub(super) async fn load(
             return Ok((Authority(pair), cross_chain));
         }
     }
-    check_cluster(objects).await?;
     let previous = own.and_then(pair).map(Authority);
     let (authority, cross_signed) =
         Authority::succeeding(previous.as_ref(), &format!("annulus {}", objects.reference()), validity)?;
     let earlier = || cross_chain.split_inclusive("-----END CERTIFICATE-----\n").take(usize::from(MAX_CROSS_SIGNED) - 1);
     let cross_chain = cross_signed.map(|cross_signed| cross_signed + &String::from_iter(earlier())).unwrap_or_default();
-    let annotations = [(CLUSTER_UID, uid.as_str()), (annotations::ROTATE_CA, requested)];
-    let mut secret = objects.secret(objects.operator_namespace, &name, &authority.0, &annotations);
-    secret
-        .data
-        .get_or_insert_default()
-        .insert(CROSS_SIGNED_KEY.to_owned(), ByteString(cross_chain.clone().into_bytes()));
-    objects.write(found.as_ref(), &secret).await?;
+    let created = write(authority, cross_chain).await?;
     tracing::info!(namespace = objects.namespace, cluster = objects.name, "created a CA");
-    Ok((authority, cross_chain))
+    Ok(created)
+}
+
+/// Returns the CA of the store that serves this one's applications. A store without a CA waits for it.
+async fn of_owner(
+    objects: &Objects<'_>,
+    request: &Request,
+    has_ca: bool,
+) -> Result<Option<(Authority, String)>, Blocker> {
+    let owner = request.ca_owner.as_ref().filter(|owner| owner.spec.tls.issuer_ref.is_none());
+    let Some(owner) = owner else { return Ok(None) };
+    let name = owner.name_any();
+    let theirs = objects.named(&name);
+    let found = theirs.read::<Secret>(objects.operator_namespace, &secret_name(&theirs)).await?;
+    let found = found.filter(|secret| Some(annotation(secret, CLUSTER_UID)) == owner.metadata.uid.as_deref());
+    match found.and_then(|it| Some((Authority(pair(&it)?), text(&it, CROSS_SIGNED_KEY).unwrap_or_default()))) {
+        None if !has_ca && owner.metadata.deletion_timestamp.is_none() => {
+            Err(Reason::StepWaits.because(format!("the store waits for the CA of StorageCluster {name}")))
+        }
+        authority => Ok(authority),
+    }
 }
 
 /// The cache can still have a deleted StorageCluster. A CA that is created for it would never be deleted.

@@ -20,6 +20,7 @@ use super::certificates::{Installed, Source, leaf};
 use super::objects::{CONCURRENCY, Objects, digest, pair};
 use super::request::Request;
 use super::{cert_manager, keyspace_rules, timing};
+use crate::custom_resources::keyspaces::store_of;
 use crate::resources::CLIENT_PORT;
 
 /// Secrets are polled, because a watch needs the permission to list all of them.
@@ -120,8 +121,10 @@ impl KeyspaceSecrets {
 
 impl Inputs<'_> {
     async fn write(&self, resource: &StorageKeyspace) -> Result<Written, Blocker> {
+        // The Secret has the name by which the resource refers to the store, so that it passes to the next store of that name.
+        let store = store_of(resource).map(|store| store.name).unwrap_or_default();
         let (objects, namespace, name) =
-            (self.objects, resource.namespace().unwrap_or_default(), secret_name(&resource.name_any()));
+            (self.objects.named(&store), resource.namespace().unwrap_or_default(), secret_name(&resource.name_any()));
         let (found, user) = (objects.read::<Secret>(&namespace, &name).await?, keyspace_rules::user(resource));
         let existing = found.as_ref().and_then(pair).filter(|pair| pair.common_name().as_ref() == Some(&user));
         let (pair, has_current_ca) = self.certificate(resource, &user, existing).await?;

@@ -59,6 +59,11 @@ impl<'a> Objects<'a> {
         Self { client, resource, name, namespace, operator_namespace }
     }
 
+    /// Returns the access to the objects of another name of the store. Their owner is still this store.
+    pub(super) fn named<'b>(&'b self, name: &'b str) -> Objects<'b> {
+        Objects { name, ..*self }
+    }
+
     pub(super) fn api<K: Object>(&self, namespace: &str) -> Api<K> {
         Api::namespaced(self.client.clone(), namespace)
     }

@@ -78,6 +78,8 @@ impl Parts<'_> {
         let mut service_accounts = current.service_accounts.clone();
         service_accounts.audiences =
             vec![audience(self.objects.name, self.objects.namespace), audience_of_id(self.store_id)];
+        let alias = self.objects.resource.spec.alias.as_ref();
+        service_accounts.audiences.extend(alias.map(|alias| audience(alias, self.objects.namespace)));
         if let Some(Signer { issuer, keys }) = self.signer {
             service_accounts.keys.clone_from(keys);
             if !service_accounts.issuers.contains(issuer) {

@@ -1,5 +1,8 @@
 //! Derives the names and lifetimes of certificates from the spec. Pure.
 
+use std::sync::Arc;
+
+use annulus_crds::StorageCluster;
 use annulus_crds::security::{Tls, member_name};
 
 use super::blocker::{Blocker, Reason};
@@ -16,9 +19,24 @@ pub(super) struct Request {
     pub(super) ca_lifetime_s: i64,
     /// Whether the store may have clients of etcd, which keep an old CA.
     pub(super) has_keyspaces: bool,
+    /// The store whose CA this one uses, because both have the same applications.
+    pub(super) ca_owner: Option<Arc<StorageCluster>>,
 }
 
 impl Request {
+    /// Adds the names of another store's Service. The name that identifies its members stays with them.
+    pub(super) fn with_alias(mut self, alias: Option<&str>, namespace: &str) -> Self {
+        let suffixes = [
+            format!(".{namespace}.svc"),
+            format!(".{namespace}.svc.cluster.local"),
+            format!(".{namespace}"),
+            String::new(),
+        ];
+        self.names
+            .extend(alias.into_iter().flat_map(|alias| suffixes.iter().map(move |suffix| format!("{alias}{suffix}"))));
+        self
+    }
+
     /// A lifetime outside its range is replaced by the nearest valid one, and reported.
     pub(super) fn new(cluster: &str, namespace: &str, tls: &Tls, blockers: &mut Vec<Blocker>) -> Self {
         let mut lifetime = |field: &str, text: Option<&str>, min_s: i64, default_s: i64| {
@@ -46,7 +64,7 @@ impl Request {
             lifetime_s = lifetime_s.min(ca_lifetime_s / 3);
         }
         names.extend(tls.extra_names.iter().cloned());
-        Self { member_name, names, lifetime_s, ca_lifetime_s, has_keyspaces: false }
+        Self { member_name, names, lifetime_s, ca_lifetime_s, has_keyspaces: false, ca_owner: None }
     }
 }
 

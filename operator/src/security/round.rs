@@ -26,7 +26,8 @@ use super::verdict::Verdict;
 use super::{authority, bundles, keyspace_rules, report, rules};
 use crate::context::Context;
 use crate::custom_resources::hibernation::hibernates;
-use crate::custom_resources::keyspaces::has_access;
+use crate::custom_resources::keyspaces::{has_access, store_of};
+use crate::custom_resources::roles;
 use crate::custom_resources::security_settings::{self, Settings};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::events;
@@ -50,9 +51,13 @@ const RETRY_INTERVAL_S: u64 = 5;
 /// Runs one security round. The store does not have to exist.
 pub async fn reconcile(context: &Context, state: &State, key: &Key) -> Outcome {
     let (Key { namespace, name }, now) = (key, (context.defaults.clock)());
+    let stores = context.caches.clusters.state();
     let Some(resource) = context.caches.clusters.get(&ObjectRef::new(name).within(namespace)) else {
         state.forget(key);
-        let all = accesses(&context.caches, name, namespace);
+        if roles::serving(&stores, key).is_some() {
+            return Outcome::Again(QUIET);
+        }
+        let all = accesses(&context.caches, std::slice::from_ref(key));
         if context.caches.clusters.is_complete() {
             let findings = all.iter().map(|access| (&**access, Finding::without_store(name, namespace)));
             access_status::publish(&context.client, findings.collect(), now).await;
@@ -63,15 +68,25 @@ pub async fn reconcile(context: &Context, state: &State, key: &Key) -> Outcome {
         return Outcome::Again(QUIET);
     }
     let mut blockers = Vec::new();
-    let mut keyspaces = context.caches.keyspaces_of(key);
+    let mut keyspaces = Vec::from_iter(roles::names(&resource).iter().flat_map(|it| context.caches.keyspaces_of(it)));
     keyspaces.retain(|keyspace| has_access(&resource, keyspace));
     let request = Request::new(name, namespace, &resource.spec.tls, &mut blockers);
+    let request = request.with_alias(resource.spec.alias.as_deref(), namespace);
+    let ca_owner = roles::ca_owner(&stores, &resource);
+    if let Some(owner) = ca_owner.as_ref().filter(|owner| owner.spec.tls.issuer_ref != resource.spec.tls.issuer_ref) {
+        let message = format!(
+            "the applications of StorageCluster {} would not trust this store: give both the same spec.tls.issuerRef",
+            Key::of(owner).name
+        );
+        blockers.push(Reason::InvalidSpec.because(message));
+    }
     let mut round = Round {
         context,
         state,
         objects: Objects::new(&context.client, &resource, &context.defaults.operator_namespace),
         store_id: resource.status.as_ref().and_then(|status| status.cluster_id.as_deref()),
-        request: Request { has_keyspaces: !keyspaces.is_empty(), ..request },
+        request: Request { has_keyspaces: !keyspaces.is_empty(), ca_owner, ..request },
+        served: roles::served_names(&stores, &resource),
         keyspaces: context.caches.keyspaces.is_complete().then_some(keyspaces),
         wanted: Settings::wanted(&resource.spec),
         memory: state.replace(&resource, Memory::default()),
@@ -99,23 +114,27 @@ pub async fn remove(
         }
         result => result,
     };
-    for namespace in bundles::namespaces(&objects, &caches.config_maps) {
-        unless_forbidden(
-            objects.delete::<ConfigMap>(&namespace, &ca_config_map(objects.name, objects.namespace, &namespace)).await,
-        )?;
+    let stores = caches.clusters.state();
+    for store in roles::names(resource).iter().filter(|name| !roles::is_shared(&stores, resource, name)) {
+        let objects = objects.named(&store.name);
+        for namespace in bundles::namespaces(&objects, &caches.config_maps) {
+            let name = ca_config_map(objects.name, objects.namespace, &namespace);
+            unless_forbidden(objects.delete::<ConfigMap>(&namespace, &name).await)?;
+        }
     }
     unless_forbidden(objects.delete::<Secret>(operator_namespace, &authority::secret_name(&objects)).await)
 }
 
-/// The resources that refer to a store. A deletion revokes at once, also if a finalizer keeps the resource.
-fn accesses(caches: &Caches, name: &str, namespace: &str) -> Vec<Arc<StorageAccess>> {
+/// The resources that refer to one of these names. A deletion revokes at once, also if a finalizer keeps the resource.
+fn accesses(caches: &Caches, names: &[Key]) -> Vec<Arc<StorageAccess>> {
     let mut all = caches.accesses.state();
-    all.retain(|access| {
-        let own_namespace = access.metadata.namespace.as_deref().unwrap_or_default();
-        access.metadata.deletion_timestamp.is_none()
-            && split_reference(&access.spec.cluster, own_namespace) == (name, namespace)
-    });
+    all.retain(|access| access.metadata.deletion_timestamp.is_none() && refers_to(access, names));
     all
+}
+
+fn refers_to(access: &StorageAccess, names: &[Key]) -> bool {
+    let store = split_reference(&access.spec.cluster, access.metadata.namespace.as_deref().unwrap_or_default());
+    names.iter().any(|it| store == (&*it.name, &*it.namespace))
 }
 
 struct Round<'a> {
@@ -124,7 +143,9 @@ struct Round<'a> {
     objects: Objects<'a>,
     store_id: Option<&'a str>,
     request: Request,
-    /// The resources that get a rule and a Secret. `None` if they are not known.
+    /// The names whose bundles, Secrets and statuses this store writes.
+    served: Vec<Key>,
+    /// The resources that get a rule. `None` if they are not known.
     keyspaces: Option<Vec<Arc<StorageKeyspace>>>,
     wanted: Settings,
     memory: Memory,
@@ -159,14 +180,18 @@ impl Round<'_> {
         self.blockers.extend(keyspace_delay);
         let is_replacing = self.sync_certificates(has_unchecked).await || has_unchecked;
         let policy = stored.as_ref().map(|stored| &stored.policy);
-        let findings = verdicts.iter().flatten().filter_map(|verdict| {
-            let mut finding = Finding::of(verdict, policy, delay.as_ref())?;
-            if verdict.limits.is_some() || ceilings.has(verdict.namespace()) {
-                finding =
-                    finding.with_limits(verdict, limits_delay.as_ref(), lower_ceilings(verdict, limits.as_ref()?))?;
-            }
-            Some((&*verdict.access, finding))
-        });
+        let findings =
+            verdicts.iter().flatten().filter(|it| refers_to(&it.access, &self.served)).filter_map(|verdict| {
+                let mut finding = Finding::of(verdict, policy, delay.as_ref())?;
+                if verdict.limits.is_some() || ceilings.has(verdict.namespace()) {
+                    finding = finding.with_limits(
+                        verdict,
+                        limits_delay.as_ref(),
+                        lower_ceilings(verdict, limits.as_ref()?),
+                    )?;
+                }
+                Some((&*verdict.access, finding))
+            });
         access_status::publish(&context.client, findings.collect(), (context.defaults.clock)()).await;
         // An older release is a problem of the store only if its own spec needs a newer one.
         let spec = &self.objects.resource.spec;
@@ -207,11 +232,16 @@ impl Round<'_> {
     }
 
     fn check_rules(&mut self, ceilings: &Ceilings<'_>) -> Option<Vec<Verdict>> {
-        let (Objects { resource, name, namespace, .. }, caches) = (&self.objects, &self.context.caches);
+        let (Objects { resource, namespace, .. }, caches) = (&self.objects, &self.context.caches);
         if caches.accesses.is_complete() {
             // Both CRDs are installed together.
             self.memory.pruned = None;
-            return Some(rules::check_all(&resource.spec, namespace, ceilings, accesses(caches, name, namespace)));
+            return Some(rules::check_all(
+                &resource.spec,
+                namespace,
+                ceilings,
+                accesses(caches, &roles::names(resource)),
+            ));
         }
         let cause = caches.access_troubles.messages().pop();
         self.blockers.push(match cause {
@@ -347,7 +377,9 @@ impl Round<'_> {
             is_trusted: is_loaded || installed.is_from(source.ca()),
             now_s: *now_s,
         };
-        memory.keyspace_secrets.sync(&inputs, keyspaces).await
+        let mut keyspaces = keyspaces.clone();
+        keyspaces.retain(|keyspace| store_of(keyspace).is_some_and(|name| self.served.contains(&name)));
+        memory.keyspace_secrets.sync(&inputs, &keyspaces).await
     }
 
     /// `delay` is the reason why the store may lack the rules.
@@ -372,7 +404,11 @@ impl Round<'_> {
         self.advance_certificates(are_keyspaces_current).await;
         let Self { objects, memory, .. } = self;
         let Some(installed) = &memory.certificates.installed else { return false };
-        let failures = bundles::publish(objects, &self.context.caches.config_maps, &installed.bundle).await;
+        let mut failures = Vec::new();
+        for store in &self.served {
+            let (objects, cache) = (objects.named(&store.name), &self.context.caches.config_maps);
+            failures.extend(bundles::publish(&objects, cache, &installed.bundle).await);
+        }
         // A namespace that rejects its ConfigMap must not block the rotation for all others.
         let is_in_secrets =
             !self.request.has_keyspaces || (are_keyspaces_current && bundle.as_ref() == Some(&installed.bundle));

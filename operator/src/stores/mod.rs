@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use annulus_access::{FullPolicy, VersionedPolicy};
+use annulus_api::role::RoleState;
 use annulus_client::admin::{Admin, Changed, Members, Plan};
 use annulus_client::keyspaces::{self, Keyspace, List};
 use annulus_client::node::{Bootstrap, Status};
@@ -85,6 +86,10 @@ pub trait Stores: Send + Sync {
         _policy: FullPolicy,
     ) -> BoxFuture<'_, Result<u64, Error>> {
         without_keyspaces()
+    }
+    /// Returns the role of the store, or with `is_quick` that of its first partition.
+    fn role(&self, _at: Vec<NodeAddress>, _is_quick: bool) -> BoxFuture<'_, Result<RoleState, Error>> {
+        Box::pin(async { Err(Error::Unreachable("the store reports no role".to_owned())) })
     }
     /// Lists the keyspaces.
     fn keyspaces(&self, _at: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, Error>> {
@@ -275,6 +280,10 @@ impl Stores for Http {
         policy: FullPolicy,
     ) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move { Ok(self.admin(&at)?.with_fence(Some(fence)).put_full_policy(&policy).await?) })
+    }
+
+    fn role(&self, at: Vec<NodeAddress>, is_quick: bool) -> BoxFuture<'_, Result<RoleState, Error>> {
+        Box::pin(async move { Ok(self.admin(&at)?.role(is_quick).await?) })
     }
 
     fn keyspaces(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, Error>> {

@@ -4,8 +4,10 @@
 //! deleted and recreated.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::runtime::reflector::ObjectRef;
@@ -15,8 +17,10 @@ use serde::de::DeserializeOwned;
 
 use super::error::{Error, failed};
 use super::executor::{Executor, controller, ignore_gone, of_uid};
+use crate::custom_resources::roles::serving;
 use crate::kubernetes::caches::{Cache, Caches};
 use crate::kubernetes::subset::is_within;
+use crate::queue::Key;
 use crate::resources::budget::budget;
 use crate::resources::network_policy::network_policy;
 use crate::resources::{Facts, field_managers, services};
@@ -27,8 +31,13 @@ pub(super) async fn apply(executor: &Executor<'_>, facts: &Facts, pods: u32, evi
     // Apply the budget first, because it limits evictions. One failure does not stop the other objects.
     let mut result =
         ensure(executor, facts, &caches.budgets, "PodDisruptionBudget", &budget(facts, pods, evictable)).await;
-    for service in [services::members(facts), services::client(facts)] {
+    for service in services::all(facts) {
         result = result.and(ensure(executor, facts, &caches.services, "Service", &service).await);
+    }
+    if let Some(service) = former_alias(caches, facts) {
+        let (api, name) = (Api::<Service>::namespaced(executor.client.clone(), &facts.namespace), service.name_any());
+        let deleted = api.delete(&name, &of_uid(&service.uid().unwrap_or_default())).await;
+        result = result.and(ignore_gone(deleted.map(drop), "Service", &name));
     }
     let policy = match network_policy(facts) {
         Some(policy) => ensure(executor, facts, &caches.policies, "NetworkPolicy", &policy).await,
@@ -39,14 +48,25 @@ pub(super) async fn apply(executor: &Executor<'_>, facts: &Facts, pods: u32, evi
 
 /// Returns whether the cached objects match the desired state.
 pub fn are_current(caches: &Caches, facts: &Facts, pods: u32, evictable: u32) -> bool {
-    let services = [services::members(facts), services::client(facts)];
+    let services = services::all(facts);
     let policy = match network_policy(facts) {
         Some(policy) => is_current(&caches.policies, &policy),
         None => !has_policy(caches, facts),
     };
     policy
+        && former_alias(caches, facts).is_none()
         && services.iter().all(|service| is_current(&caches.services, service))
         && is_current(&caches.budgets, &budget(facts, pods, evictable))
+}
+
+/// Returns the Service of a name that no store has any longer.
+fn former_alias(caches: &Caches, facts: &Facts) -> Option<Arc<Service>> {
+    caches.services.find(|service| {
+        let name = || Key::new(&facts.namespace, service.name_any());
+        service.owner_references().iter().any(|owner| owner.uid == facts.uid)
+            && ![&facts.name, &facts.members_service()].contains(&&service.name_any())
+            && serving(&caches.clusters.state(), &name()).is_none()
+    })
 }
 
 fn is_current<K>(cache: &Cache<K>, wanted: &K) -> bool
@@ -112,7 +132,7 @@ where
 }
 
 /// Returns whether an object belongs to this cluster: it has our owner reference, or we created it and it has no other
-/// controller.
+/// controller. The Service of an alias passes from one store to another.
 fn is_ours<K: Resource>(facts: &Facts, existing: &K) -> bool {
     if existing.owner_references().iter().any(|owner| owner.uid == facts.uid) {
         return true;
@@ -120,7 +140,13 @@ fn is_ours<K: Resource>(facts: &Facts, existing: &K) -> bool {
     let is_labelled = facts.labels().iter().all(|(key, value)| existing.labels().get(key) == Some(value));
     let is_made =
         existing.managed_fields().iter().any(|entry| entry.manager.as_deref() == Some(field_managers::ACCESS));
-    is_labelled && is_made && controller(existing).is_none()
+    let name = existing.name_any();
+    let is_of_alias = controller(existing).is_some_and(|owner| {
+        owner.kind == facts.owner().kind
+            && facts.service_names.contains(&name)
+            && (owner.name != name || facts.name != name)
+    });
+    is_of_alias || (is_labelled && is_made && controller(existing).is_none())
 }
 
 async fn drop_policy(executor: &Executor<'_>, facts: &Facts) -> Result<(), Error> {

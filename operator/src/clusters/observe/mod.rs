@@ -8,6 +8,7 @@ mod identity;
 mod kubernetes;
 mod network;
 mod resize;
+mod role;
 mod trouble;
 mod volume_changes;
 mod zones;
@@ -33,6 +34,7 @@ use super::validate::{self, Problem};
 use crate::context::Defaults;
 use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
 use crate::custom_resources::hibernation::hibernates;
+use crate::custom_resources::roles::served_names;
 use crate::custom_resources::security_settings;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::sidecars;
@@ -96,6 +98,8 @@ pub async fn observe(
         faults::assign(&cluster, &mut members, defaults.now_s());
         store(stores, &cluster, &members).await
     };
+    cluster.role = role::read(stores, resource, &cluster, &members, &store).await;
+    cluster.service_names = served_names(&caches.clusters.state(), resource).into_iter().map(|it| it.name).collect();
     cluster.grown_bytes = grown_bytes(&members);
     cluster.has_default_requests = (members.is_empty() && !cluster.was_made)
         || members.values().flat_map(|member| &member.volume).any(|volume| volume.has_default_requests);
@@ -110,8 +114,9 @@ pub async fn observe(
         cluster.network.isolation = network::isolation(&caches.policies, &cluster);
     }
     cluster.template = resources::template::digest(&facts(&cluster, resource));
-    let sidecars = sidecars::of(&caches.sidecars, &cluster.namespace, &cluster.name);
-    let missing_sidecars = caches.missing_sidecars.of(&cluster.namespace, &cluster.name);
+    let sidecars = sidecars::of(&caches.sidecars, &cluster.namespace, &cluster.service_names);
+    let missing_sidecars =
+        cluster.service_names.iter().map(|it| caches.missing_sidecars.of(&cluster.namespace, it)).sum();
     let zones = zones::usable(&caches.nodes, &cluster.spec);
     let is_service_silent =
         matches!(store, Store::Known(_)) && is_service_silent(caches, stores, &cluster, resource).await;
@@ -138,7 +143,8 @@ pub async fn observe(
 /// available, its members are enough to judge by.
 async fn is_service_silent(caches: &Caches, stores: &dyn Stores, cluster: &Cluster, resource: &StorageCluster) -> bool {
     let conditions = resource.status.iter().flat_map(|status| &status.conditions);
-    if conditions.into_iter().any(|condition| condition.type_ == "Available" && condition.status == "True") {
+    let is_available = conditions.into_iter().any(|it| it.type_ == "Available" && it.status == "True");
+    if is_available || !cluster.service_names.contains(&cluster.name) {
         return false;
     }
     let service = caches.services.get(&ObjectRef::new(&cluster.name).within(&cluster.namespace));
@@ -164,6 +170,8 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         spec_size: cluster.volumes.spec_size.clone(),
         kept_bytes: cluster.volumes.kept_bytes,
         has_default_requests: cluster.has_default_requests,
+        awaits_data: cluster.spec.restore.is_some() || cluster.awaits_first_copy(),
+        service_names: cluster.service_names.clone(),
     }
 }
 
@@ -189,6 +197,8 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         grown_bytes: None,
         volumes: WantedVolumes { spec_size: resource.spec.storage.size.clone(), ..WantedVolumes::default() },
         has_default_requests: false,
+        role: None,
+        service_names: Vec::new(),
         drain: named(annotations::DRAIN).into_iter().collect(),
         remove: named(annotations::REMOVE),
         deleting: resource.metadata.deletion_timestamp.is_some(),

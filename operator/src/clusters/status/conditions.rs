@@ -7,6 +7,8 @@ use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 use annulus_crds::backup::phases;
 use annulus_crds::integrity::{self, IntegrityStatus};
+use annulus_crds::standby::Role;
+use annulus_crds::standby::phases::{PROMOTED, PROMOTING};
 use annulus_crds::storage_cluster::MemberStatus;
 use annulus_crds::{StorageClusterStatus, auto_grow, quantity, security};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -17,7 +19,7 @@ use super::integrity::{
     describe_damage, describe_disputes, describe_last_check, describe_lost_writes, describe_volumes, is_recent,
 };
 use super::members::{loses_volume, member_problem, restarting, volume_note};
-use crate::clusters::model::{Leftovers, Member, Observed};
+use crate::clusters::model::{Cluster, Leftovers, Member, Observed};
 use crate::clusters::plan::{
     Action, Damaged, Gate, Growth, PartitionsAtRisk, Passes, Plan, growth, partitions_at_risk, uneven,
 };
@@ -44,6 +46,7 @@ impl Finding {
     }
 }
 
+const HANDED_OVER: &str = "HandedOver";
 const NO_REPORT: &str = "no member reports the state of the store";
 const STOPPED: &str = "spec.hibernate is true, so the members are stopped; they start with their data when it is false";
 
@@ -75,6 +78,7 @@ pub(super) fn conditions(
         .into_iter()
         .chain(volumes_can_grow(observed, plan, failure))
         .chain(restored(before))
+        .chain(following(observed, before))
         .chain([ready])
         .chain(stalled);
     findings.map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
@@ -85,12 +89,52 @@ fn ready(observed: &Observed, available: &Finding, status: &StorageClusterStatus
     let kind = "Ready";
     match &*status.phase {
         _ if observed.is_hibernated() => Finding::new(kind, true, HIBERNATED, STOPPED),
+        "Running" | "Paused" if available.reason == HANDED_OVER && observed.cluster.spec.standby.is_none() => {
+            Finding::new(kind, true, HANDED_OVER, &available.message)
+        }
         _ if available.holds != Some(true) => Finding::new(kind, false, "NotAvailable", &available.message),
+        _ if is_changing_role(observed, status) => {
+            Finding::new(kind, false, "Changing", "see status.standby and status.handOver")
+        }
         "Running" | "Paused" => {
             Finding::new(kind, true, "Settled", "the store serves, and the operator changes nothing")
         }
         phase => Finding::new(kind, false, "Changing", format!("the store serves, and its phase is {phase}")),
     }
+}
+
+/// Whether the store does not have the role of its spec yet, or does not keep up as a standby.
+fn is_changing_role(observed: &Observed, status: &StorageClusterStatus) -> bool {
+    let Cluster { spec, generation, .. } = &observed.cluster;
+    let standby = status.standby.as_ref().filter(|standby| standby.observed_generation >= *generation);
+    let is_settled = standby.is_some_and(|standby| matches!(&*standby.reason, "UpToDate" | PROMOTED));
+    spec.hand_over.is_some() || (spec.standby.is_some() && !is_settled)
+}
+
+fn following(observed: &Observed, before: &StorageClusterStatus) -> Option<Finding> {
+    let standby =
+        before.standby.as_ref().filter(|it| observed.cluster.spec.standby.is_some() && it.phase != PROMOTED)?;
+    let holds = matches!(&*standby.reason, "UpToDate" | "AwaitingHandOver" | PROMOTING);
+    Some(Finding::new("Following", holds, &standby.reason, &standby.message))
+}
+
+/// Describes a store whose members work.
+fn serving(cluster: &Cluster) -> (bool, &'static str, String) {
+    let (holds, reason, message) = match cluster.role.as_ref().map_or(Role::Primary, |role| role.name) {
+        Role::Primary => (true, "Serving", "every partition has a quorum"),
+        Role::Standby if cluster.awaits_first_copy() => {
+            (false, "FirstCopy", "the standby has no complete point yet; see spec.standby and status.standby")
+        }
+        Role::Standby => (true, "Standby", "every partition has a quorum; a standby serves only stale reads"),
+        Role::HandingOver => (false, "HandingOver", "the store rejects writes for a switchover; see status.handOver"),
+        Role::HandedOver => {
+            (false, HANDED_OVER, "its standby has become the primary: delete the store, or let it follow")
+        }
+        Role::Replaced => {
+            (false, "Replaced", "its standby was promoted without the last writes, so the store rejects writes")
+        }
+    };
+    (holds, reason, message.to_owned())
 }
 
 /// Makes kstatus report a failure instead of waiting.
@@ -102,6 +146,8 @@ fn stalled(available: &Finding, plan: &Plan, problems: &[Problem], before: &Stor
     let has_failed = before.restore.as_ref().is_some_and(|it| matches!(&*it.reason, "JobFailed" | "BackupUnusable"));
     let (reason, message) = if available.reason == "RestoreFailed" && has_failed {
         ("RestoreFailed", available.message.clone())
+    } else if available.reason == "Replaced" && before.standby.is_none() {
+        ("Replaced", available.message.clone())
     } else if let Some(problem) = problems.first() {
         ("InvalidSpec", format!("{}: {}", problem.field, problem.message))
     } else {
@@ -201,7 +247,7 @@ fn available(observed: &Observed, view: Option<&StoreView>, lost: usize, before:
             } else if observed.cluster.spec.restore.is_some() {
                 unrestored(before)
             } else {
-                (true, "Serving", "every partition has a quorum".to_owned())
+                serving(&observed.cluster)
             }
         }
     };

@@ -65,7 +65,7 @@ pub fn status(
         security: before.security.clone(),
         restore: before.restore.clone(),
         final_backup: before.final_backup.clone(),
-        role: before.role.clone(),
+        role: observed.cluster.role.clone(),
         standby: before.standby.clone(),
         hand_over: before.hand_over.clone(),
         conditions: Vec::new(),
@@ -74,6 +74,10 @@ pub fn status(
     if status != *before || is_check_due(observed, before) {
         status.last_checked = Timestamp::from_second(observed.now_s).map(|now| now.to_string()).ok();
         members::update_disks(observed, &mut status.members);
+        if let Some(role) = &mut status.role {
+            let point = role.last_point.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
+            role.lag_seconds = point.map(|point| (observed.now_s - point.as_second()).max(0));
+        }
         if let Some(integrity) = &mut status.integrity {
             integrity::update_last_check(observed, &status.members, integrity);
             // A condition repeats that time.
