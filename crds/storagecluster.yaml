@@ -42,6 +42,14 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - description: Whether the store is a primary or a standby
+      jsonPath: .status.role.name
+      name: Role
+      type: string
+    - description: Age of a standby's last point
+      jsonPath: .status.role.lastPoint
+      name: Lag
+      type: date
     - description: Reason why the next step waits
       jsonPath: .status.plan.gate
       name: Waits for
@@ -198,6 +206,11 @@ spec:
                     maxItems: 128
                     type: array
                 type: object
+              alias:
+                description: 'Name of the primary''s StorageCluster in this namespace. This store gets its CA, and the StorageAccess and StorageKeyspace resources that name it. After a promotion, it also gets its Service, so applications need no change. Keep the field while any manifest has that name. Example: demo.'
+                maxLength: 40
+                pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                type: string
               deletionProtection:
                 default: false
                 description: 'Protects this resource from deletion. The admission policy of the operator''s chart makes the API server reject the deletion. If that policy is not installed, the deletion stays pending, and the store keeps running until you set this field to false. Default: false.'
@@ -509,6 +522,18 @@ spec:
                 required:
                 - destination
                 type: object
+              handOver:
+                description: 'Stops all writes, and archives a last point for a standby with promote: Planned. Until that promotion, removing the field opens the store again.'
+                nullable: true
+                properties:
+                  schedule:
+                    description: Name of this store's continuous StorageBackupSchedule that the standby follows.
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    type: string
+                required:
+                - schedule
+                type: object
               hibernate:
                 description: 'If true, the operator stops all pods and keeps their volumes. Clients can''t use the store, and its backup schedules are suspended. Set it to false to start the store again with its data. Default: false.'
                 type: boolean
@@ -538,13 +563,13 @@ spec:
                 type: object
               partitions:
                 default: 128
-                description: 'Number of partitions that the keys are divided into. It must be a power of two, and it can''t be changed later. Choose several times the largest number of members that you expect. Default: 128. Range: 1 to 4096.'
+                description: 'Number of partitions that the keys are divided into. It must be a power of two, and only a move to a standby changes it. Choose several times the largest number of members that you expect. Default: 128. Range: 1 to 4096.'
                 format: int32
                 maximum: 4096.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: partitions can't be changed after the StorageCluster is created
+                - message: 'partitions can''t be changed after the StorageCluster is created: move to a standby with the new number, see docs/standby.md'
                   rule: self == oldSelf
                 - message: partitions must be a power of two from 1 to 4096
                   rule: self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
@@ -1303,6 +1328,338 @@ spec:
                     pattern: ^[0-9]+(ms|s|m|h|d)$
                     type: string
                 type: object
+              standby:
+                description: 'Makes the store a standby: it follows the archive of another store, and rejects writes until it is promoted. Removing the field stops the following, and promotes nothing. See docs/standby.md'
+                nullable: true
+                properties:
+                  delay:
+                    description: 'Keeps the standby behind by this time, so that you can promote it before a mistake arrives. It does not apply with promote: Planned. Default: no delay. Example: 4h.'
+                    maxLength: 32
+                    pattern: ^[0-9]+(ms|s|m|h|d)$
+                    type: string
+                  discardWrites:
+                    description: Lets a store follow although it has writes that the archive lacks, and deletes them. status.standby.message names the number. It is valid until the store's next promotion.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  from:
+                    description: 'Location of the primary''s archive: the destination of its continuous StorageBackupSchedule.'
+                    properties:
+                      caBundle:
+                        description: 'Certificates of the private CAs that have signed the certificate of the storage. Default: only public CAs.'
+                        nullable: true
+                        properties:
+                          configMap:
+                            description: Name of a ConfigMap.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: 'Key with the certificates. Default: ca.crt.'
+                            maxLength: 253
+                            nullable: true
+                            pattern: ^[-A-Za-z0-9._]+$
+                            type: string
+                          secret:
+                            description: Name of a Secret, instead of configMap.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set either configMap or secret, but not both
+                          rule: has(self.configMap) != has(self.secret)
+                      credentialsSecret:
+                        description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      encryptionSecret:
+                        description: 'Name of a Secret whose key ''key'' has at least 32 random bytes. They encrypt the backups. Keep a copy outside Kubernetes, because a restore needs it. Default: no encryption.'
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      env:
+                        description: Additional environment variables of the pods that access the backups, such as AZURE_STORAGE_ACCOUNT_NAME. They replace those of credentialsSecret.
+                        items:
+                          description: EnvVar represents an environment variable present in a Container.
+                          properties:
+                            name:
+                              description: Name of the environment variable. Must be a C_IDENTIFIER.
+                              type: string
+                            value:
+                              description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                              type: string
+                            valueFrom:
+                              description: Source for the environment variable's value. Cannot be used if value is not empty.
+                              properties:
+                                configMapKeyRef:
+                                  description: Selects a key of a ConfigMap.
+                                  properties:
+                                    key:
+                                      description: The key to select.
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      type: string
+                                    optional:
+                                      description: Specify whether the ConfigMap or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                                fieldRef:
+                                  description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, ''metadata.labels[''<KEY>'']'', ''metadata.annotations[''<KEY>'']'', spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                                  properties:
+                                    apiVersion:
+                                      description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                      type: string
+                                    fieldPath:
+                                      description: Path of the field to select in the specified API version.
+                                      type: string
+                                  required:
+                                  - fieldPath
+                                  type: object
+                                resourceFieldRef:
+                                  description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                                  properties:
+                                    containerName:
+                                      description: 'Container name: required for volumes, optional for env vars'
+                                      type: string
+                                    divisor:
+                                      description: Specifies the output format of the exposed resources, defaults to "1"
+                                      nullable: true
+                                      x-kubernetes-int-or-string: true
+                                    resource:
+                                      description: 'Required: resource to select'
+                                      type: string
+                                  required:
+                                  - resource
+                                  type: object
+                                secretKeyRef:
+                                  description: Selects a key of a secret in the pod's namespace
+                                  properties:
+                                    key:
+                                      description: The key of the secret to select from.  Must be a valid secret key.
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      type: string
+                                    optional:
+                                      description: Specify whether the Secret or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                              type: object
+                          required:
+                          - name
+                          type: object
+                        maxItems: 64
+                        type: array
+                      podAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: 'Additional annotations of these pods. Example: {"sidecar.istio.io/inject": "false"}.'
+                        type: object
+                      podLabels:
+                        additionalProperties:
+                          type: string
+                        description: 'Additional labels of these pods. Example: {"azure.workload.identity/use": "true"}.'
+                        type: object
+                      resources:
+                        description: 'CPU and memory of these pods, as in a container. Default: requests of 50m and 64Mi, and no limits.'
+                        nullable: true
+                        properties:
+                          claims:
+                            description: |-
+                              Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.
+
+                              This is an alpha field and requires enabling the DynamicResourceAllocation feature gate.
+
+                              This field is immutable. It can only be set for containers.
+                            items:
+                              description: ResourceClaim references one entry in PodSpec.ResourceClaims.
+                              properties:
+                                name:
+                                  description: Name must match the name of one entry in pod.spec.resourceClaims of the Pod where this field is used. It makes that resource available inside a container.
+                                  type: string
+                                request:
+                                  description: Request is the name chosen for a request in the referenced claim. If empty, everything from the claim is made available, otherwise only the result of this request.
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            type: array
+                          limits:
+                            additionalProperties:
+                              description: |-
+                                Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                                The serialization format is:
+
+                                ''' <quantity>        ::= <signedNumber><suffix>
+
+                                (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                                <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                                (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                                <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                                (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                                <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                                No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                                When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                                Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                                - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                                The sign will be omitted unless the number is negative.
+
+                                Examples:
+
+                                - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                                Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                                Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                                This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                              x-kubernetes-int-or-string: true
+                            description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                            type: object
+                          requests:
+                            additionalProperties:
+                              description: |-
+                                Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                                The serialization format is:
+
+                                ''' <quantity>        ::= <signedNumber><suffix>
+
+                                (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                                <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                                (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                                <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                                (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                                <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                                No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                                When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                                Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                                - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                                The sign will be omitted unless the number is negative.
+
+                                Examples:
+
+                                - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                                Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                                Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                                This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                              x-kubernetes-int-or-string: true
+                            description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                            type: object
+                        type: object
+                      securityContext:
+                        description: 'User and groups of these pods, for a shared volume that ignores fsGroup. Default: those of the members.'
+                        nullable: true
+                        properties:
+                          runAsGroup:
+                            description: 'Id of the primary group. Range: 0 to 2147483647.'
+                            format: int64
+                            maximum: 2147483647.0
+                            minimum: 0.0
+                            nullable: true
+                            type: integer
+                          runAsUser:
+                            description: 'Id of the user. Range: 1 to 2147483647.'
+                            format: int64
+                            maximum: 2147483647.0
+                            minimum: 1.0
+                            nullable: true
+                            type: integer
+                          supplementalGroups:
+                            description: 'Ids of additional groups. Example: ''[2000]''.'
+                            items:
+                              format: int64
+                              type: integer
+                            maxItems: 16
+                            type: array
+                        type: object
+                      serviceAccountName:
+                        description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      url:
+                        description: 'Bucket and path in S3 (s3://), Google Cloud Storage (gs://) or Azure (az://). Use one path for each store. Example: s3://backups/demo.'
+                        maxLength: 1024
+                        nullable: true
+                        type: string
+                      volume:
+                        description: Folder on a volume, instead of url.
+                        nullable: true
+                        properties:
+                          claimName:
+                            description: Name of a PersistentVolumeClaim in this namespace.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          path:
+                            description: 'Path within the volume. Default: annulus. Example: stores/demo.'
+                            maxLength: 256
+                            nullable: true
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                        x-kubernetes-validations:
+                        - message: path must be relative, such as stores/demo, and its parts must not begin with a dot
+                          rule: '!has(self.path) || self.path.matches(''^[A-Za-z0-9_][-A-Za-z0-9._]*(/[A-Za-z0-9_][-A-Za-z0-9._]*)*$'')'
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either url or volume, but not both
+                      rule: has(self.url) != has(self.volume)
+                    - message: url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; for a folder, set volume
+                      rule: '!has(self.url) || self.url.matches(''^(s3|gs|az)://[^/@]+(/.*)?$'')'
+                  promote:
+                    description: Kind of a promotion.
+                    enum:
+                    - Planned
+                    - Forced
+                    - Separate
+                    nullable: true
+                    type: string
+                  store:
+                    description: 'Start of the id of the primary, if the archive has backups of several stores. The id is in its status.clusterId. Default: the only store.'
+                    maxLength: 36
+                    nullable: true
+                    pattern: ^[-0-9a-f]+$
+                    type: string
+                required:
+                - from
+                type: object
               storage:
                 default:
                   size: 10Gi
@@ -1514,6 +1871,12 @@ spec:
               rule: '!has(self.tls) || !has(self.tls.clients) || self.tls.clients != ''Required'' || self.tls.members != ''Off'''
             - message: 'restore can''t be added to an existing store: create a new StorageCluster with it'
               rule: '!has(self.restore) || has(oldSelf.restore)'
+            - message: 'standby can''t be combined with restore or handOver: remove the field that has finished'
+              rule: '!has(self.standby) || (!has(self.restore) && !has(self.handOver))'
+            - message: 'a separate copy would take the applications of the primary: remove alias'
+              rule: '!has(self.alias) || !has(self.standby) || !has(self.standby.promote) || self.standby.promote != ''Separate'''
+            - message: alias must not end in -members
+              rule: '!has(self.alias) || !self.alias.endsWith(''-members'')'
           status:
             default:
               observedGeneration: 0
@@ -1541,6 +1904,7 @@ spec:
                   - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
                   - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
                   - Restored: the store has received all keys of the backup. Only with spec.restore.
+                  - Following: the standby has a recent point. Only with spec.standby, until the promotion.
                   - Ready: the store is available, and matches the spec or is paused. It is also True for a hibernated store. Flux and other users of kstatus read it.
                   - Stalled: the store can't become ready without help. Absent otherwise.
 
@@ -1621,6 +1985,27 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              handOver:
+                description: Progress of spec.handOver, or of its cancellation.
+                nullable: true
+                properties:
+                  message:
+                    default: ''
+                    description: Explanation of the phase, and what to do.
+                    type: string
+                  phase:
+                    default: ''
+                    description: Pending, Running, Waiting (for the promotion), Completed, Cancelling or Failed (the operator retries).
+                    type: string
+                  reason:
+                    default: ''
+                    description: Cause of the phase in one word. See docs/troubleshooting.md#handover
+                    type: string
+                  schedule:
+                    description: Name of the StorageBackupSchedule whose archive has the switchover. Absent until it has begun.
+                    nullable: true
+                    type: string
+                type: object
               image:
                 description: Image of the members.
                 nullable: true
@@ -1994,6 +2379,46 @@ spec:
                 default: ''
                 description: 'Whether all moves have finished: Balanced, Moving or Unknown.'
                 type: string
+              role:
+                description: Whether the store is a primary or a standby. Absent with an image that has no standbys.
+                nullable: true
+                properties:
+                  lagSeconds:
+                    description: Age of lastPoint at the time lastChecked.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  lastPoint:
+                    description: Time of the state that a standby has. Absent until its first copy is complete.
+                    nullable: true
+                    type: string
+                  name:
+                    default: Primary
+                    description: |-
+                      Only a primary accepts writes.
+
+                      - Primary: the usual role.
+                      - Standby: the store has the data of another store.
+                      - HandingOver: the store has stopped its writes for a switchover.
+                      - HandedOver: its standby was promoted with all writes.
+                      - Replaced: its standby was promoted without the last writes.
+                    enum:
+                    - Primary
+                    - Standby
+                    - HandingOver
+                    - HandedOver
+                    - Replaced
+                    type: string
+                  primary:
+                    description: Id of the store that a standby has its data from.
+                    nullable: true
+                    type: string
+                  promotedVersion:
+                    description: Version at which the store's latest promotion has started. Absent if it was never promoted.
+                    format: int64
+                    nullable: true
+                    type: integer
+                type: object
               security:
                 description: Security settings that are in effect. Absent until the operator has checked them.
                 nullable: true
@@ -2083,6 +2508,32 @@ spec:
                     format: int32
                     type: integer
                 type: object
+              standby:
+                description: Progress of spec.standby.
+                nullable: true
+                properties:
+                  hasFollowed:
+                    default: false
+                    description: 'Whether the store has been a standby without promote: Forced. Only then does that value apply.'
+                    type: boolean
+                  message:
+                    default: ''
+                    description: Explanation of the phase, and what to do.
+                    type: string
+                  observedGeneration:
+                    default: 0
+                    description: Generation of the spec that this status describes.
+                    format: int64
+                    type: integer
+                  phase:
+                    default: ''
+                    description: Pending, Following, Promoting, Promoted or Failed (the operator retries).
+                    type: string
+                  reason:
+                    default: ''
+                    description: Cause of the phase in one word. See docs/troubleshooting.md#following
+                    type: string
+                type: object
               volumeSize:
                 description: Size of the largest volume.
                 maxLength: 32
@@ -2096,6 +2547,8 @@ spec:
         x-kubernetes-validations:
         - message: 'restore can''t be removed before it has finished, because the store may have only a part of the keys: correct it, or delete the StorageCluster'
           rule: '!has(oldSelf.spec.restore) || has(self.spec.restore) || (has(self.status) && has(self.status.restore) && has(self.status.restore.phase) && self.status.restore.phase in [''Completed'', ''Skipped''])'
+        - message: alias must be the name of another StorageCluster
+          rule: '!has(self.spec.alias) || self.spec.alias != self.metadata.name'
         - message: metadata.name must have at most 40 characters, because it is the prefix of member names
           rule: self.metadata.name.size() <= 40
         - message: metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster

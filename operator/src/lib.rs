@@ -18,7 +18,7 @@
 //! | webhook | [`inject`] | adds sidecars to pods |
 //! | rounds | [`clusters`] | pods, volumes and members |
 //! | | [`keyspaces`] | StorageKeyspace resources |
-//! | | [`backups`] | Jobs for backups, schedules and restores |
+//! | | [`backups`] | Jobs for backups, schedules, restores and standbys |
 //! | | [`security`] | certificates and the policy |
 //! | shared state | [`context`] | the input of every round |
 //! | | [`health`] | the operator's own endpoints |

@@ -42,7 +42,7 @@ fn every_example_is_valid() {
         }
     }
     clusters.sort();
-    assert_eq!(clusters, ["demo", "demo", "guarded", "shared", "shared", "small", "tuned", "zones"]);
+    assert_eq!(clusters, ["demo", "demo", "demo-2", "guarded", "shared", "shared", "small", "tuned", "zones"]);
 }
 
 #[test]

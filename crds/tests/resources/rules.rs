@@ -119,6 +119,21 @@ fn storage_size_can_be_reduced_below_the_size_of_the_volumes() {
 }
 
 #[test]
+fn a_standby_has_no_fields_that_would_act_after_its_promotion() {
+    let standby = |promote: &str| json!({"from": {"url": "s3://b/p"}, "promote": promote});
+    assert!(validate_cel(&cluster(json!({"standby": standby("Forced"), "alias": "other"}))).is_ok());
+    for (spec, reason) in [
+        (json!({"standby": standby("Planned"), "handOver": {"schedule": "nightly"}}), "can't be combined"),
+        (json!({"standby": standby("Planned"), "restore": {"backup": "last"}}), "can't be combined"),
+        (json!({"standby": standby("Separate"), "alias": "other"}), "remove alias"),
+        (json!({"alias": "other-members"}), "must not end in -members"),
+    ] {
+        let errors = format!("{:?}", validate_cel(&cluster(spec)));
+        assert!(errors.contains(reason), "{errors}");
+    }
+}
+
+#[test]
 fn the_maximum_of_automatic_growth_is_at_least_the_size() {
     for (max, is_valid) in [("9Gi", false), ("10Gi", true), ("1Pi", true), ("2Pi", false)] {
         let storage = json!({"size": "10Gi", "autoGrow": {"maxSize": max}});

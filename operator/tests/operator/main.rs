@@ -14,7 +14,7 @@
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, limits, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
-//!  backups, restoring ─▶ backup_jobs ─▶ scene   the backup rounds
+//!  backups, restoring, standby ─▶ backup_jobs ─▶ scene   the backup rounds
 //!  keyspaces ──▶ scene ──▶ nodes ─▶ member_keyspaces   the keyspace rounds, with the other two
 //!  platforms, kstatus ─▶ scene          OpenShift, Argo CD and Flux, and the phases that a person on call reads
 //!  transport                            requests to members over sockets
@@ -53,6 +53,7 @@ mod scene;
 mod sequences;
 mod settings;
 mod share;
+mod standby;
 mod store;
 mod tls_steps;
 mod transport;

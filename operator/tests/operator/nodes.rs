@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use annulus_access::{FullPolicy, VersionedPolicy};
+use annulus_api::role::RoleState;
 use annulus_client::admin::{Changed, Members};
 use annulus_client::keyspaces::{Keyspace, List};
 use annulus_client::node::{Bootstrap, Status};
@@ -56,6 +57,8 @@ struct Inner {
     loses_lists: bool,
     /// The addresses for the last member list.
     list_addresses: Vec<NodeAddress>,
+    /// Fields of the store's role. `None`: requests for it fail.
+    role: Option<Value>,
 }
 
 impl Nodes {
@@ -129,6 +132,10 @@ impl Nodes {
             fault
         };
         self.lock().faults.iter().cloned().map(aged).collect()
+    }
+
+    pub fn set_role(&self, role: Value) {
+        self.lock().role = Some(role);
     }
 
     pub fn lose_lists(&self, loses: bool) {
@@ -257,6 +264,18 @@ impl Stores for Nodes {
         security.audit = full.audit.unwrap_or_else(|| security.audit.clone());
         drop(security);
         self.put_policy(at, fence, VersionedPolicy { version: full.version, policy: full.policy })
+    }
+
+    fn role(&self, _: Vec<NodeAddress>, _: bool) -> BoxFuture<'_, Result<RoleState, stores::Error>> {
+        let mut state = json!({
+            "cluster": self.with_store(|store| store.map.cluster.to_string()), "is_uniform": true, "run": 0, "idle_ms": 0,
+            "promoted_version": 0, "version": 0, "bytes": 0, "closed_versions": [], "closed_by": 0, "leaders": [],
+        });
+        let role = self.lock().role.clone();
+        Box::pin(async move {
+            json_patch::merge(&mut state, &role.ok_or_else(|| stores::Error::Unreachable("no response".to_owned()))?);
+            Ok(serde_json::from_value(state).unwrap())
+        })
     }
 
     fn keyspaces(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, stores::Error>> {

@@ -41,6 +41,8 @@ pub struct Scene {
     /// Time by which the operator's clock is ahead of the API server's.
     pub clock_lead_s: i64,
     pub omits_user: bool,
+    /// Further names that get security and keyspace rounds. Their stores have no members.
+    pub others: Vec<&'static str>,
     pub metrics: Arc<Metrics>,
     snapshots: Snapshots,
     past: Vec<Caches>,
@@ -69,6 +71,7 @@ impl Scene {
             crashes: false,
             clock_lead_s: 0,
             omits_user: false,
+            others: Vec::new(),
             metrics: Arc::default(),
             snapshots: Snapshots::default(),
             past: Vec::new(),
@@ -204,7 +207,7 @@ impl Scene {
         self.cluster.step();
         self.nodes.round();
         let caches = self.caches();
-        let resource = caches.clusters.state().first().cloned();
+        let resource = caches.clusters.find(|it| it.name_any() == NAME);
         if self.crashes {
             self.session = self.cluster.session();
             self.session.cut_after(1);
@@ -232,6 +235,10 @@ impl Scene {
         let resource = resource?;
         if let Some(state) = &self.security {
             state.set_signer(discovery::read(&context.client).await);
+            for other in self.others.iter().map(|name| Key::new(NAMESPACE, *name)) {
+                security::reconcile(&context, state, &other).await;
+                keyspaces::reconcile(&context, state, &other).await;
+            }
             security::reconcile(&context, state, &key).await;
         }
         let ended = reconcile(&context, &security, &resource).await;

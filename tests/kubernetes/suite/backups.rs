@@ -162,8 +162,13 @@ pub(crate) async fn start_s3(scenario: &Scenario) {
     scenario.create(&server).await;
     let spec = json!({"selector": {"app": "s3"}, "ports": [{"port": S3_PORT}]});
     scenario.create(&json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s3"}, "spec": spec})).await;
+    create_secrets(scenario, "s3").await;
+}
+
+/// Creates the Secrets of the examples, for the S3 server with this name.
+pub(crate) async fn create_secrets(scenario: &Scenario, host: &str) {
     let credentials = json!({
-        "AWS_ENDPOINT_URL": format!("http://s3:{S3_PORT}"), "AWS_REGION": "us-east-1",
+        "AWS_ENDPOINT_URL": format!("http://{host}:{S3_PORT}"), "AWS_REGION": "us-east-1",
         "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
     });
     for (name, data) in
@@ -175,8 +180,17 @@ pub(crate) async fn start_s3(scenario: &Scenario) {
     }
 }
 
-/// Applies an example with the test's bucket and with small members. Returns its last object.
+/// Applies a [prepared](prepared_example) example. Returns its last object.
 pub(crate) async fn apply_example(scenario: &Scenario, name: &str) -> Value {
+    let mut objects = prepared_example(scenario, name).await;
+    for object in &objects {
+        scenario.kubernetes.apply(&scenario.namespace, object).await;
+    }
+    objects.pop().expect("the example has an object")
+}
+
+/// Returns the objects of an example, with the test's bucket and with small members.
+pub(crate) async fn prepared_example(scenario: &Scenario, name: &str) -> Vec<Value> {
     let mut objects = example(scenario, name).await;
     for object in &mut objects {
         if object["kind"] == "StorageCluster" {
@@ -185,14 +199,13 @@ pub(crate) async fn apply_example(scenario: &Scenario, name: &str) -> Value {
             merge(&mut spec, &json!({"replicas": null, "volumeRetention": null}));
             merge(&mut object["spec"], &spec);
         }
-        for pointer in ["/spec/destination/url", "/spec/restore/source/url"] {
+        for pointer in ["/spec/destination/url", "/spec/restore/source/url", "/spec/standby/from/url"] {
             if let Some(url) = object.pointer_mut(pointer) {
                 *url = json!(format!("s3://{BUCKET}/demo"));
             }
         }
-        scenario.kubernetes.apply(&scenario.namespace, object).await;
     }
-    objects.pop().expect("the example has an object")
+    objects
 }
 
 async fn resource(scenario: &Scenario, what: &str) -> Result<Value, String> {

@@ -51,6 +51,21 @@ impl<'a> Team<'a> {
         teams
     }
 
+    /// Deletes the resource and the application, and creates both for another store, as in another cluster.
+    pub(crate) async fn move_to<'b>(&self, store: &'b Cluster<'b>, lease_s: u32) -> Team<'b>
+    where
+        'a: 'b,
+    {
+        let objects =
+            ["delete", "pod/app", &format!("storagekeyspace/{NAME}"), "--grace-period=1", "--cascade=foreground"];
+        self.kubectl(&objects, "").await.unwrap();
+        let team = Team { store, namespace: self.namespace, uses_sidecar: self.uses_sidecar };
+        team.apply_keyspace().await;
+        team.until_ready().await;
+        store.scenario.kubernetes.apply(team.namespace, &team.application(lease_s)).await;
+        team
+    }
+
     async fn apply_keyspace(&self) {
         let mut resource = example(self.store.scenario, "keyspace.yaml").await.remove(0);
         (resource["spec"]["cluster"], resource["metadata"]["namespace"]) =
@@ -109,11 +124,11 @@ impl<'a> Team<'a> {
         self.kubectl(&[&command, self.arguments()].concat(), &body.to_string()).await.unwrap()
     }
 
-    async fn put(&self, key: &str, value: &str) -> String {
+    pub(crate) async fn put(&self, key: &str, value: &str) -> String {
         self.call("kv/put", json!({"key": Etcd::encode(key), "value": Etcd::encode(value)})).await
     }
 
-    async fn get(&self, key: &str) -> Result<String, String> {
+    pub(crate) async fn get(&self, key: &str) -> Result<String, String> {
         let response = self.call("kv/range", json!({"key": Etcd::encode(key)})).await;
         serde_json::from_str(&response).map(|json: Value| Etcd::decode(&json["kvs"][0]["value"])).map_err(|_| response)
     }

@@ -21,6 +21,7 @@
 //! - [`migration`]: a store moves to smaller volumes of another class under load, and then hibernates.
 //! - [`deletion`]: volume retention.
 //! - [`backups`]: a schedule, a final backup, a restore with five members, a backup to a volume, and reads of backups.
+//! - [`standby`]: applications follow a switchover; a standby in another namespace replaces a deleted primary.
 //! - [`sidecars`]: applications whose locks are released when their pods end.
 //! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
@@ -71,6 +72,7 @@ mod keyspaces;
 mod kubernetes;
 mod life;
 mod load;
+mod manual;
 mod metrics;
 mod migration;
 mod nodes;
@@ -83,6 +85,7 @@ mod reports;
 mod scenario;
 mod sidecars;
 mod slow_members;
+mod standby;
 mod teams;
 mod tls;
 mod tutorial;

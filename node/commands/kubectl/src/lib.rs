@@ -52,6 +52,7 @@ mod recover;
 mod redact;
 mod report;
 mod restore;
+mod role;
 mod security;
 mod sidecars;
 mod sources;

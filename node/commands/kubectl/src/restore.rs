@@ -54,8 +54,8 @@ pub(crate) async fn run(server: &Server, arguments: &Restore) -> Result<(), Fail
 fn spec(original: Option<Value>, restore: Value, arguments: &Restore) -> Value {
     let mut spec = original.unwrap_or_else(|| json!({"security": {"clients": "Authenticated"}}));
     if let Some(fields) = spec.as_object_mut() {
-        fields
-            .retain(|field, _| !["finalBackup", "paused", "hibernate", "deletionProtection"].contains(&field.as_str()));
+        let own = ["finalBackup", "paused", "hibernate", "deletionProtection", "standby", "handOver", "alias"];
+        fields.retain(|field, _| !own.contains(&field.as_str()));
     }
     spec["restore"] = restore;
     spec["volumeRetention"]["adopt"] = json!("Never");

@@ -23,7 +23,7 @@ use crate::checks::{Checks, MemberCheck};
 use crate::cluster::{Cluster, Disk};
 use crate::connect::Server;
 use crate::operator::{Operator, ago};
-use crate::{args, integrity, security};
+use crate::{args, integrity, role, security};
 
 /// Refresh interval of `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -149,6 +149,9 @@ fn availability(View { cluster, checks }: &View) -> Result<(), Failure> {
     if cluster.is_hibernated() {
         return Ok(());
     }
+    if let Some(reason) = role::closure(cluster.status.as_ref()) {
+        return unavailable(reason);
+    }
     if let Some(problem) = &checks.blocked_writes {
         return Err(Failure::Unavailable(problem.clone()).see(troubleshooting::FAULTS));
     }
@@ -189,6 +192,7 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     let phase = if status.phase.is_empty() { "Unknown" } else { &status.phase };
     let ready = ready_of(status.ready_replicas.into(), status.replicas.into(), cluster.replicas);
     lines.push(format!("{title}: {phase}, {ready}"));
+    lines.extend(role::lines(status, checks.now));
     lines.push(ring(status));
     if let Some(image) = &status.image {
         lines.push(format!("image: {image}"));
