@@ -15,6 +15,8 @@ use crate::storage_keyspace::StorageKeyspace;
 /// The annotation with which Helm keeps a resource when its release is uninstalled. Deleting the definition would delete all
 /// StorageClusters.
 const KEEP: &str = "helm.sh/resource-policy";
+/// Names of the fields that have a large type of Kubernetes.
+const EMBEDDED: [&str; 2] = ["env", "resources"];
 
 /// Returns the file name and YAML manifest of each custom resource. The files are in this crate's directory.
 pub fn manifests() -> Vec<(&'static str, String)> {
@@ -58,7 +60,7 @@ fn yaml(crd: &CustomResourceDefinition) -> String {
 fn completed(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     for version in &mut crd.spec.versions {
         if let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) {
-            convert_descriptions(schema);
+            convert_descriptions(schema, false);
             let status = schema.properties.as_mut().and_then(|properties| properties.get_mut("status"));
             status.expect("each resource has a status").default = Some(JSON(json!({"observedGeneration": 0})));
         }
@@ -66,20 +68,35 @@ fn completed(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     crd
 }
 
-fn convert_descriptions(schema: &mut JSONSchemaProps) {
+/// Within the embedded types of Kubernetes, keeps only the first sentence. `kubectl explain pod` has the others, and `kubectl apply` limits the
+/// size of a manifest.
+fn convert_descriptions(schema: &mut JSONSchemaProps, shortens: bool) {
+    convert_children(schema, shortens);
     if let Some(description) = &mut schema.description {
         *description = unwrap_lines(description).replace('`', "'");
+        if let Some(end) = description.find(". ").into_iter().chain(description.find(".\n")).min().filter(|_| shortens)
+        {
+            description.truncate(end + 1);
+        }
     }
-    for child in schema.properties.iter_mut().flat_map(|properties| properties.values_mut()) {
-        convert_descriptions(child);
+}
+
+fn convert_children(schema: &mut JSONSchemaProps, shortens: bool) {
+    for (name, child) in schema.properties.iter_mut().flatten() {
+        if EMBEDDED.contains(&name.as_str()) {
+            convert_children(child, true);
+        }
+        convert_descriptions(child, shortens);
     }
     match &mut schema.items {
-        Some(JSONSchemaPropsOrArray::Schema(items)) => convert_descriptions(items),
-        Some(JSONSchemaPropsOrArray::Schemas(items)) => items.iter_mut().for_each(convert_descriptions),
+        Some(JSONSchemaPropsOrArray::Schema(items)) => convert_descriptions(items, shortens),
+        Some(JSONSchemaPropsOrArray::Schemas(items)) => {
+            items.iter_mut().for_each(|it| convert_descriptions(it, shortens))
+        }
         None => {}
     }
     if let Some(JSONSchemaPropsOrBool::Schema(additional)) = &mut schema.additional_properties {
-        convert_descriptions(additional);
+        convert_descriptions(additional, shortens);
     }
 }
 

@@ -182,6 +182,7 @@ async fn handing_over(crashes: bool) -> Scene {
     assert_eq!(scene.hand_over().schedule.as_deref(), Some("nightly"));
     // A new role needs two writes in one round: its event and the status.
     scene.crashes = false;
+    scene.replace_operator();
     scene.nodes.set_role(json!({"role": "handing-over"}));
     scene.end_job("handover", None).await;
     scene.until("it waits", |scene| scene.hand_over().phase == "Waiting" && scene.role() == Role::HandingOver).await;
@@ -196,6 +197,7 @@ async fn removing_the_hand_over_opens_the_store_also_if_the_operator_crashes() {
     assert!(scene.job("cancel").await.1.starts_with("hand-over --yes s3://bucket/demo --cancel "));
     assert!(scene.jobs("handover").is_empty());
     scene.crashes = false;
+    scene.replace_operator();
     scene.nodes.set_role(json!({"role": "primary"}));
     scene.end_job("cancel", None).await;
     scene.until("the status is gone", |scene| scene.status().hand_over.is_none()).await;

@@ -3,6 +3,7 @@
 //! Never changes anything. Data that cannot be read is left out, never guessed. Only a failure to read pods or claims
 //! is an error.
 
+mod addresses;
 mod faults;
 mod identity;
 mod kubernetes;
@@ -29,17 +30,18 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::model::{Cluster, Leftovers, Member, Observed, Store, WantedVolumes, grown_bytes};
-use super::plan::is_reachable;
 use super::validate::{self, Problem};
 use crate::context::Defaults;
 use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
 use crate::custom_resources::hibernation::hibernates;
 use crate::custom_resources::roles::served_names;
-use crate::custom_resources::security_settings;
+use crate::custom_resources::security_settings::{self, Settings};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::sidecars;
 use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts, Isolation, Network};
-use crate::stores::{NodeAddress, StoreView, Stores, address};
+use crate::stores::{Stores, address};
+
+pub use addresses::addresses;
 
 /// Timeout of a status request to a member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,10 +108,7 @@ pub async fn observe(
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
     cluster.volumes.lacks_class = kubernetes::lacks_class(caches, &cluster.spec.storage.storage_class_name);
     volume_changes::check_room(&mut cluster, &mut members);
-    let answers =
-        members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
-    cluster.security =
-        security_settings::for_new_pods(resource, answers.map(|answer| answer.security().unwrap_or_default()));
+    cluster.security = security_of_new_pods(resource, &cluster, &members);
     if defaults.isolates_members {
         cluster.network.isolation = network::isolation(&caches.policies, &cluster);
     }
@@ -137,6 +136,16 @@ pub async fn observe(
     problems.extend(validate::names(&observed));
     problems.extend(validate::unenforced(&observed, resource));
     Ok((observed, problems))
+}
+
+fn security_of_new_pods(
+    resource: &StorageCluster,
+    cluster: &Cluster,
+    members: &BTreeMap<String, Member>,
+) -> Option<Settings> {
+    let answers =
+        members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
+    security_settings::for_new_pods(resource, answers.map(|answer| answer.security().unwrap_or_default()))
 }
 
 /// Whether clients that connect to the Service would still fail, because Kubernetes has not set up its address yet. Once the store is
@@ -329,23 +338,6 @@ async fn fetch_statuses(stores: &dyn Stores, members: &mut BTreeMap<String, Memb
             member.answer = answer;
         }
     }
-}
-
-/// Returns the addresses of the store's responding members, the healthiest first. A request tries them in this order. Uses pod IPs,
-/// which need no DNS.
-pub fn addresses(cluster: &Cluster, members: &BTreeMap<String, Member>, view: Option<&StoreView>) -> Vec<NodeAddress> {
-    let is_ours = |member: &Member| member.answer.as_ref().is_some_and(|it| it.cluster == Some(cluster.id));
-    let mut ours = Vec::from_iter(members.iter().filter(|(_, member)| is_ours(member)));
-    ours.sort_by_cached_key(|(name, member)| {
-        let is_unheard = match view {
-            Some(view) => !view.plan.members.iter().any(|it| Some(it.id) == member.id() && is_reachable(it)),
-            None => cluster.known.get(*name).is_some_and(|known| known.unheard_since_s.is_some() || known.has_left),
-        };
-        // A ready member knows the leader. A starting one may not.
-        (member.hung_ms.is_some(), is_unheard, !member.is_ready(), !member.faults.is_empty(), !member.has_volume())
-    });
-    let ips = ours.into_iter().filter_map(|(_, member)| member.pod.as_ref()?.ip.clone());
-    ips.map(|ip| NodeAddress { client: address(&ip, CLIENT_PORT), admin: address(&ip, ADMIN_PORT) }).collect()
 }
 
 async fn store(stores: &dyn Stores, cluster: &Cluster, members: &BTreeMap<String, Member>) -> Store {

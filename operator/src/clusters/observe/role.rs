@@ -9,7 +9,7 @@ use annulus_crds::standby::{Role, RoleStatus};
 use k8s_openapi::jiff::Timestamp;
 use tokio::time::timeout;
 
-use super::addresses;
+use super::addresses::addresses;
 use crate::clusters::model::{Cluster, Leftovers, Member, Store};
 use crate::stores::Stores;
 
