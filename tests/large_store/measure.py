@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how the costs of a store grow with its data, and tries a repair, a new member and restarts under load.
 
-Needs Linux, the ports 21001 to 21253, and 3.5 times --gib of space in the temporary folder.
+Needs Linux, the ports 21001 to 21253, and 4.5 times --gib of space in the temporary folder.
 """
 
 import argparse
@@ -159,6 +159,26 @@ class Measurements:
     def standby(self) -> None:
         """An eighth of the data, in values of 4 KiB."""
         standby.measure(self.program, self.total_bytes / 8, report)
+
+    def first_copy(self) -> None:
+        """The first copy of a standby and the restore of each build, twice in turns. An eighth of the data, in values of 4 KiB."""
+        with tempfile.TemporaryDirectory() as folder:
+            with new_store(self.program, self.program) as store:
+                store.fill(self.total_bytes / 8, 4096)
+                store.run("backup", "create", folder)
+            for memory_bytes in [None, 256 * MIB if os.geteuid() == 0 else None] * 2:
+                limit = f", with {memory_bytes // MIB} MiB" if memory_bytes else ""
+                for build, program in self.builds.items():
+                    with new_store(program, program, memory_bytes=memory_bytes) as store:
+                        report(f"restore, {build}{limit}: {store.run('backup', 'restore', folder)['seconds']:.1f} s")
+                with new_store(self.program, self.program, memory_bytes=memory_bytes) as store:
+                    seconds, peak = (standby.follow(store, folder), max(member.peak_memory_bytes() for member in store.members))
+                    report(f"first copy{limit}: {seconds:.1f} s, peak memory {peak / MIB:.0f} MiB")
+
+    def promotion(self) -> None:
+        """A promotion with one key, and with all the data."""
+        for total_bytes in (LARGE, self.total_bytes):
+            standby.promote_copy(self.program, total_bytes, LARGE, report)
 
     def listing(self) -> None:
         """CPU time of all members for a page of 10 keys out of 100,000, without that of an idle store."""

@@ -117,3 +117,17 @@ def measure(program: str, total_bytes: float, report: Callable[[str], None]) -> 
             pause=0.01,
         )
         report(f"promotion after a disaster: {time.monotonic() - began:.2f} s")
+
+
+def promote_copy(program: str, total_bytes: float, value_bytes: int, report: Callable[[str], None]) -> None:
+    """Promotes the standby of a deleted store."""
+    with tempfile.TemporaryDirectory() as folder:
+        with new_store(program, program) as primary:
+            primary.fill(total_bytes, value_bytes)
+            primary.run("backup", "create", folder)
+        with new_store(program, program) as standby:
+            copied = follow(standby, folder)
+            began = time.monotonic()
+            standby.run("standby", "promote", folder, "--yes")
+            until("the promoted store accepts a write", lambda: accepts_write(standby), pause=0.01)
+            report(f"{total_bytes / GIB:.1f} GiB: first copy {copied:.1f} s, promotion {time.monotonic() - began:.2f} s")
