@@ -9,6 +9,7 @@ use serde_json::Value;
 
 const NOT_APPLIED: &str = "nothing was changed";
 const RETRY_LATER: &str = "retry later";
+const NOT_PRIMARY: [&str; 2] = ["the store is a standby", "the store is no longer the primary"];
 const AFTER_WRITE: &str = "the write was accepted, but its result could not be read";
 
 /// The status code of a failed gRPC call.
@@ -125,6 +126,11 @@ impl Status {
     /// Whether the cause is a temporary limit of a working server.
     pub fn is_busy(&self) -> bool {
         *self == Self::TOO_MANY_REQUESTS || self.message.ends_with(RETRY_LATER)
+    }
+
+    /// Whether the store is a standby, or is no longer the primary. Its other members return the same error.
+    pub fn is_not_primary(&self) -> bool {
+        NOT_PRIMARY.iter().any(|start| self.message.starts_with(start))
     }
 
     /// Whether a member that returns this temporary error has not applied the request.

@@ -34,6 +34,8 @@ pub const TALLY: HeaderName = HeaderName::from_static("annulus-tally");
 pub const READY: HeaderName = HeaderName::from_static("annulus-ready");
 /// Response: a sidecar that uses TLS adds it to the ring. Its clients lack its credentials, so they send all requests through it.
 pub const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
+/// Response: the role of the store, in a ring that was requested with [`WITH_ROLE`].
+pub const ROLE: HeaderName = HeaderName::from_static("annulus-role");
 /// Request of the etcd API: the name of the keyspace. The call fails unless a rule gives the caller this one.
 pub const KEYSPACE: HeaderName = HeaderName::from_static("annulus-keyspace");
 /// Preferences of a client (RFC 7240). Older members ignore it, while they reject unknown parameters.
@@ -45,6 +47,21 @@ pub const RENEWAL_BY_CLIENT: &str = "renewal=client";
 /// The preference with which a sidecar learns the last revision of each batch of an etcd watch, if the header of that batch has a later one.
 /// An empty fragment precedes the batch, and has that revision in its header.
 pub const BATCH_ENDS: &str = "batch-ends";
+
+/// The preference with which the ring has the header [`ROLE`]. The member then asks the leader of the first partition.
+pub const WITH_ROLE: &str = "role";
+
+/// The values of [`ROLE`].
+pub mod role {
+    /// A primary that has never been a standby.
+    pub const PRIMARY: &str = "primary";
+    /// A primary that was a standby. Its new versions and tokens are above those of the store that it has followed.
+    pub const PROMOTED: &str = "promoted";
+    /// A standby, or a store that is no longer the primary.
+    pub const NOT_PRIMARY: &str = "not-primary";
+    /// The leader did not respond in time.
+    pub const UNKNOWN: &str = "unknown";
+}
 
 /// Whether a request has this preference.
 pub fn prefers(headers: &HeaderMap, preference: &str) -> bool {

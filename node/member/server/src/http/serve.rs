@@ -137,6 +137,7 @@ impl<R: Router + 'static> Edge<R> {
         let accepted = if self.port == Port::Client { accepted.with_grpc() } else { accepted };
         let gate = Rc::new(Gate::new(self.port, transport));
         let handler = |connection: Arc<Connection>, request: Request<RequestBody>| {
+            gate.attach(&connection);
             let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
             timing::scope(async move {
                 let uri = request.uri();
@@ -175,6 +176,7 @@ impl<R: Router + 'static> Edge<R> {
         };
         if let Err(problem) = result {
             self.resources.metrics.http.problems.report(&problem);
+            gate.note_problem(&problem);
             let problem = upload::discard(&parts, &mut body, problem).await;
             result = EventSource::of(route, &parts).report(problem);
         }
@@ -261,16 +263,16 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     async fn handle(self: &Rc<Self>, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
-        let Received { exchange, visit, route, parts, headers, .. } = *received;
+        let Received { gate, exchange, visit, route, parts, headers, .. } = *received;
         let caller = visit.caller();
         match route {
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, visit, parts, headers).await,
             Route::List => scan::handle(self, visit, parts).await,
-            Route::Batch => batch::post(self, visit, parts, headers, body, exchange).await,
+            Route::Batch => batch::post(self, gate, visit, parts, headers, body, exchange).await,
             Route::Touch => touch::post(self, visit, parts, headers, body, exchange).await,
             Route::Lock | Route::LockRenew => lock::handle(self, visit, route, parts, headers, body).await,
             Route::Locks => locks::view::list(self, caller, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, visit, parts, headers, body, exchange).await,
+            Route::Renewals => renewals::post(self, gate, visit, parts, headers, body, exchange).await,
             Route::NewTxn => txn::post(self, visit, parts, headers, body, exchange).await,
             Route::Txn => txn::view::get(self, caller, parts).await,
             Route::Txns => txn::view::list(self, caller, parts.uri.query()).await,
@@ -314,6 +316,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminPolicy if parts.method == Method::PUT => policy::put(self, caller, parts, headers, body).await,
             Route::AdminPolicy => policy::get(self, parts).await,
             Route::AdminPlan => plan::handle(self, parts.uri.query()).await,
+            Route::Ring if header::prefers(&parts.headers, header::WITH_ROLE) => ring::with_role(self, parts).await,
             Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
                 self.describe(caller, route, parts)
             }

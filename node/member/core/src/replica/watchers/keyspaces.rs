@@ -40,7 +40,10 @@ impl Watchers {
         }
         let reply = match (records.partition(), records.refusal(node)) {
             _ if waits => Reply::Refused(Refusal::Busy),
-            (_, Some(refusal)) => Reply::Refused(refusal),
+            // A closed primary first sends the writes that it has acknowledged.
+            (_, Some(refusal)) if records.hides_changes(node) || !request.has_changes(records) => {
+                Reply::Refused(refusal)
+            }
             (Some(partition), _) => request.read(node, partition, cx.state, self.is_current(node, records, cx.now))?,
             (None, _) => Reply::Refused(Refusal::NoReplica),
         };
@@ -92,6 +95,12 @@ impl KeyspaceQuery {
     fn header_without_changes(&self, node: &Node, records: &Records) -> Option<Header> {
         let header = records.readable_partition(node)?.keyspace_header(&self.name)?;
         (header.id == self.query.id && header.revision < self.query.from.revision).then_some(header)
+    }
+
+    /// Whether the keyspace has a revision that the request lacks.
+    fn has_changes(&self, records: &Records) -> bool {
+        let header = records.partition().and_then(|partition| partition.keyspace_header(&self.name));
+        header.is_some_and(|header| header.id == self.query.id && header.revision >= self.query.from.revision)
     }
 
     fn read(&self, node: &Node, partition: &Partition, state: &dyn State, is_current: bool) -> Result<Reply, Error> {

@@ -177,13 +177,19 @@ impl Watchers {
         deadline: Instant,
         query: &mut ChangesQuery,
     ) -> Option<Reply> {
-        if let Some(refusal) = records.refusal(node) {
-            return Some(Reply::Refused(refusal));
+        let refused = records.refusal(node).map(Reply::Refused);
+        if refused.is_some() && records.hides_changes(node) {
+            return refused;
         }
         let ChangesQuery { filter, after, max_bytes, waiter: member } = query;
         let read = history_read(node, records, now, *after, filter.values, *max_bytes);
         let response = match self.history.read(read, |name| filter.matches(name)) {
+            None if refused.is_some() => return refused,
             None => Response::Forgotten { applied: read.applied.index },
+            // A closed primary first sends the writes that it has acknowledged.
+            Some((changes, reached)) if refused.is_some() && changes.is_empty() && reached >= read.applied => {
+                return refused;
+            }
             Some((changes, reached)) => {
                 let mut batch = Batch { changes, reached };
                 if planted(Bug::ChangeSentBeforeCommit) && reached == read.applied {

@@ -12,9 +12,9 @@
 //! ServiceAccount tokens are verified with the public keys of the Kubernetes API server. A TokenReview would notice
 //! deleted pods, but an outage of the API server would then also stop the store.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use annulus_access::{
@@ -39,6 +39,8 @@ use crate::security::handshake::Transport;
 const RECONNECT_BEFORE_S: i64 = 30;
 /// Age from which a member that can't serve closes a connection. A client that knows no other member must not connect for each request.
 const SHED_AFTER: Duration = Duration::from_secs(3);
+/// The same after a request that needs another store. It is shorter, because such a client can't work until it reconnects.
+const TURN_AWAY_AFTER: Duration = Duration::from_millis(500);
 
 /// The gate of one connection.
 pub(crate) struct Gate {
@@ -46,6 +48,9 @@ pub(crate) struct Gate {
     transport: Transport,
     last: RefCell<Option<Identified>>,
     opened: Instant,
+    connection: OnceCell<Weak<Connection>>,
+    /// Whether the next response is the last one, because the client needs another store.
+    is_turned_away: Cell<bool>,
     /// Number of streams and waiting calls of the etcd API.
     pub(crate) long_calls: Cell<u32>,
 }
@@ -84,7 +89,35 @@ impl Rejected {
 
 impl Gate {
     pub(crate) fn new(port: Port, transport: Transport) -> Self {
-        Self { port, transport, last: RefCell::default(), opened: Instant::now(), long_calls: Cell::new(0) }
+        Self {
+            port,
+            transport,
+            last: RefCell::default(),
+            opened: Instant::now(),
+            connection: OnceCell::new(),
+            is_turned_away: Cell::new(false),
+            long_calls: Cell::new(0),
+        }
+    }
+
+    /// Records the connection, for the streams that outlive their handlers.
+    pub(crate) fn attach(&self, connection: &Arc<Connection>) {
+        self.connection.get_or_init(|| Arc::downgrade(connection));
+    }
+
+    /// Asks the client to connect again, because its address may lead to the primary by now. Open requests continue.
+    pub(crate) fn turn_away(&self) {
+        if self.port == Port::Client && self.opened.elapsed() >= TURN_AWAY_AFTER {
+            self.is_turned_away.set(true);
+            self.connection.get().and_then(Weak::upgrade).inspect(|connection| connection.go_away());
+        }
+    }
+
+    /// Calls [`Self::turn_away`] if only another store can serve the request.
+    pub(crate) fn note_problem(&self, problem: &Problem) {
+        if matches!(problem.kind(), Kind::NotPrimary | Kind::Standby | Kind::WrongCluster) {
+            self.turn_away();
+        }
     }
 
     /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.
@@ -92,13 +125,14 @@ impl Gate {
         matches!(self.transport, Transport::Tls(Some(Peer { role: Role::Member | Role::Operator, .. })))
     }
 
-    /// Asks the client to connect again if this member can't serve, so that a load balancer chooses another one. Returns whether it did.
+    /// Asks the client to connect again if this member can't serve, so that a load balancer chooses another one. Returns whether
+    /// the connection ends, also after [`Self::turn_away`].
     pub(crate) fn shed(&self, router: &impl Router, connection: &Connection) -> bool {
         let sheds = self.port == Port::Client && router.sheds_clients() && self.opened.elapsed() >= SHED_AFTER;
         if sheds {
             connection.go_away();
         }
-        sheds
+        sheds || self.is_turned_away.get()
     }
 
     pub(crate) fn is_tls(&self) -> bool {

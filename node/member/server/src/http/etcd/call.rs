@@ -289,8 +289,11 @@ impl<R: Router> Call<R> {
         self.edge.resources.returned_revisions.note(self.identity, header, false);
     }
 
-    /// Returns an error as the client must get it.
+    /// Returns the error of a stream as the client must get it.
     pub(super) fn report(&self, status: Status) -> Status {
+        if status.is_not_primary() {
+            self.credentials.gate.turn_away();
+        }
         errors::report(&self.edge, self.credentials.method, self.format, status)
     }
 

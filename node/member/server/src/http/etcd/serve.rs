@@ -53,6 +53,9 @@ pub(crate) async fn respond<R: Router>(
     let visit = Visit::new(edge, Target::Etcd(method), &parts, connection.source());
     let mut received = Received { edge, method, format, parts: &parts, visit: &visit, body: Some(body) };
     let result = received.handle(credentials, &exchange).await;
+    if result.as_ref().is_err_and(Status::is_not_primary) {
+        gate.turn_away();
+    }
     let is_busy = result.as_ref().is_err_and(Status::is_busy);
     let result = result.map_err(|status| errors::report(edge, method, received.format, status));
     let is_http1_watch = matches!(method, Method::Watch | Method::Observe) && received.parts.version < Version::HTTP_2;

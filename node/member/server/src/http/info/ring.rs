@@ -1,20 +1,30 @@
 //! `GET /v1/ring`: the members, the replicas and leader of each partition, and the moves in progress.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use annulus_api::Id;
 use annulus_api::fault::Fault;
+use annulus_api::header::{ROLE, role};
 use annulus_api::ring::{Assignment, Disk, MemberState, Move, Ring, RingMember};
 use annulus_core::id::{MemberId, PartitionId};
+use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
 use annulus_core::map::level::BATCH_LEVEL;
+use annulus_core::partition::standby::{self, STANDBY_LEVEL};
 use annulus_core::recovery::Rejection;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
+use http::HeaderValue;
+use http::request::Parts;
 
+use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
 use crate::router::{Leadership, NodeStatus, Router};
+
+/// Time for reading the role. A client waits one second for the ring.
+const ROLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Fields about the responding member.
 #[derive(Default)]
@@ -40,6 +50,25 @@ pub(crate) fn handle<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
     };
     let json = ring_json(&map, |partition| edge.router.leadership(&map, partition.group()), local);
     Ok(content("application/json", edge.resources.memory.hold(Bytes::from(json))?))
+}
+
+/// Returns the ring with the role of the first partition. With it, a client decides whether it changes its store.
+pub(crate) async fn with_role<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
+    let [] = query::parameters(parts.uri.query(), [])?;
+    let role = if edge.map()?.level < STANDBY_LEVEL { role::PRIMARY } else { read_role(&*edge.router).await };
+    let mut response = handle(edge)?;
+    response.headers_mut().insert(ROLE, HeaderValue::from_static(role));
+    Ok(response)
+}
+
+async fn read_role(router: &impl Router) -> &'static str {
+    let reply = router.submit(PartitionId(0).group(), Operation::Standby(standby::Request::Status), ROLE_TIMEOUT).await;
+    match reply {
+        Reply::Standby(standby::Response::Status(status)) if status.role.reason().is_some() => role::NOT_PRIMARY,
+        Reply::Standby(standby::Response::Status(status)) if status.promoted_version > 0 => role::PROMOTED,
+        Reply::Standby(standby::Response::Status(_)) => role::PRIMARY,
+        _ => role::UNKNOWN,
+    }
 }
 
 /// Returns the ring of the given map and leaders.

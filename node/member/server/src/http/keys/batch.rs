@@ -22,6 +22,7 @@ use http::{Method, StatusCode};
 use super::kv::{self, KeyWrite};
 use crate::client_tasks;
 use crate::http::admission::check_rate;
+use crate::http::admission::gate::Gate;
 use crate::http::admission::visit::{Sender, Visit};
 use crate::http::locks::fence::Claim;
 use crate::http::protocol::condition::{Conditions, of_version};
@@ -35,6 +36,7 @@ use crate::router::{Router, timing};
 /// The parts of a request that its items share. They can outlive the handler.
 struct Shared<R> {
     edge: Rc<Edge<R>>,
+    gate: Rc<Gate>,
     sender: Sender,
     timeout: Duration,
 }
@@ -51,6 +53,7 @@ struct Running<'a, R> {
 /// Starts the items of the body, and responds when the first results are there.
 pub(crate) async fn post<R: Router>(
     edge: &Rc<Edge<R>>,
+    gate: &Rc<Gate>,
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
@@ -69,7 +72,7 @@ pub(crate) async fn post<R: Router>(
     };
     // A rejected batch has no items that count toward the request limit, so it counts itself.
     let (items, timeout, reservation) = read.await.map_err(|problem| check_rate(visit).err().unwrap_or(problem))?;
-    let shared = Rc::new(Shared { edge: Rc::clone(edge), sender: visit.sender(), timeout });
+    let shared = Rc::new(Shared { edge: Rc::clone(edge), gate: Rc::clone(gate), sender: visit.sender(), timeout });
     let items =
         items.into_iter().enumerate().map(move |(index, item)| timing::scope(run(Rc::clone(&shared), index, item)));
     let (response, rest) = batch::respond(items, reservation).await;
@@ -96,6 +99,7 @@ async fn run<R: Router>(shared: Rc<Shared<R>>, index: usize, mut item: BatchItem
     };
     let (status, line) = result.unwrap_or_else(|problem| {
         visit.audit_forbidden(&problem);
+        shared.gate.note_problem(&problem);
         shared.edge.resources.metrics.http.problems.report(&problem);
         let (status, retry_after_ms) = (problem.kind().status(), problem.retry_after_ms());
         (status, batch::line(&BatchResult { problem: Some(problem.body()), retry_after_ms, ..running.result(status) }))

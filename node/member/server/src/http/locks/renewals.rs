@@ -23,6 +23,7 @@ use http::request::Parts;
 
 use super::lock;
 use crate::activity::top::List;
+use crate::http::admission::gate::Gate;
 use crate::http::admission::visit::{Access, Visit};
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::json::{from_json, to_json};
@@ -41,6 +42,7 @@ struct Renewal {
 /// Renews all locks in the body.
 pub(crate) async fn post<R: Router>(
     edge: &Edge<R>,
+    gate: &Gate,
     visit: &Visit<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
@@ -72,6 +74,7 @@ pub(crate) async fn post<R: Router>(
             let renewed = renewed.map_err(|problem| caller.hide_holders(name.bytes(), problem));
             if let Err(problem) = &renewed {
                 edge.resources.metrics.http.problems.report(problem);
+                gate.note_problem(problem);
             }
             result_json(renewal, renewed, leader)
         }

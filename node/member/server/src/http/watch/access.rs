@@ -52,6 +52,10 @@ impl Access {
         Ok(Self { gate, authorization, scope: scope(&requested, &visible), requested, visible, verified: None })
     }
 
+    pub(super) fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
     pub(super) fn filter(&self) -> &Arc<Filter> {
         &self.visible
     }

@@ -11,6 +11,7 @@
 //! - The access rules are checked again before each batch of events.
 //! - A request with an id does not wait for a leader.
 //! - A watch ends while a get would be rejected: during a restore, and on a member that a recovery has removed.
+//! - If the store stops being the primary, a watch first sends the acknowledged writes.
 
 pub(super) mod access;
 pub(super) mod cors;
@@ -62,6 +63,7 @@ pub(super) async fn handle<R: Router>(
     let feed = feeding::feed(&edge.router, &edge.resources, &map);
     let last_id = event_stream::requested_id(parts).into();
     let session = Session::new(edge, feed, access, start, last_id, request.progress, sink);
+    session.check_role()?;
     client_tasks::spawn(session.run(edge.shutdown(), place));
     if let Some(socket) = socket {
         connection.replace_place(socket);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_core::lane::Reply;
+use annulus_core::lane::{Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::recovery::Rejection;
 use annulus_core::watch::{Call, Event, EventKind, Next, ResetReason, Start, Watch};
@@ -31,6 +31,11 @@ const REST_PER_WATCH: Duration = Duration::from_micros(200);
 const MIN_REST: Duration = Duration::from_millis(4);
 const MAX_REST: Duration = Duration::from_millis(20);
 
+/// A watch continues for this time after the first of its partitions has closed, because the others still acknowledge writes.
+const CLOSING_TIME: Duration = Duration::from_secs(1);
+/// The same for a watch that still has changes to send.
+const MAX_CLOSING_TIME: Duration = Duration::from_secs(10);
+
 /// A watch with its client.
 pub(super) struct Session<R> {
     router: Rc<R>,
@@ -44,6 +49,8 @@ pub(super) struct Session<R> {
     last_id: Vec<u8>,
     /// Whether the client needs the next progress event: as its first id, or as the end of a reset.
     needs_progress: bool,
+    /// Set while a partition of the watch is not a primary.
+    closed_since: Option<Instant>,
 }
 
 struct Step {
@@ -106,7 +113,15 @@ impl<R: Router> Session<R> {
             started: Instant::now(),
             last_id,
             needs_progress,
+            closed_since: None,
         }
+    }
+
+    /// Rejects a new watch if the feed already knows that the store is not a primary.
+    pub(super) fn check_role(&self) -> Result<(), Problem> {
+        let Subscription { shared, watch, .. } = &self.subscription;
+        let refusal = watch.refusal(&shared.lock().feed).filter(|refusal| matches!(refusal, Refusal::NotPrimary(_)));
+        refusal.map_or(Ok(()), |refusal| Err(failure::of_key(&Reply::Refused(refusal))))
     }
 
     /// Sends events until the client is gone, the member stops, or the watch can't continue here.
@@ -118,6 +133,7 @@ impl<R: Router> Session<R> {
                 Err(problem) = self.serve() => problem,
                 _ = shutdown.wait_for(|stop| *stop) => stopping(),
             };
+            self.access.gate().note_problem(&problem);
             sink.send(event_stream::error(&problem, &self.last_id)).await;
         };
         tokio::select! {
@@ -170,15 +186,18 @@ impl<R: Router> Session<R> {
         let mut end = is_leaving(&self.subscription.shared, &self.resources, &map).then(stopping);
         let Subscription { shared, watch, .. } = &mut self.subscription;
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
-        if let Some(refusal) = watch.refusal(feed) {
-            return Err(failure::of_key(&Reply::Refused(refusal)));
+        let refusal = watch.refusal(feed);
+        if refusal == Some(Refusal::Restoring) {
+            return Err(failure::restoring());
         }
+        self.closed_since = refusal.map(|_| self.closed_since.unwrap_or(now));
         // A new watch also gets this time, because its other partitions may work.
         let patience = self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS;
         let stalled = stalled.iter().find(|partition| watch.needs(**partition));
         if let Some(partition) = stalled
             && now >= self.started + patience
             && end.is_none()
+            && refusal.is_none()
         {
             let detail =
                 format!("this member can't reach a leader of {partition}; reconnect, if possible to another member");
@@ -188,6 +207,10 @@ impl<R: Router> Session<R> {
         // With an old id, the client could get a reset at the next member.
         let is_due = sleeper.progress_at <= now || end.is_some();
         let next = watch.next(feed, &map, is_due, events);
+        let closing_time = if matches!(next, Next::Idle | Next::Pause) { CLOSING_TIME } else { MAX_CLOSING_TIME };
+        if self.closed_since.is_some_and(|since| now >= since + closing_time) {
+            end = refusal.map(|refusal| failure::of_key(&Reply::Refused(refusal)));
+        }
         if stalled.is_some() && !self.needs_progress {
             // A client that reconnects during an outage must not conclude that the store works.
             events.retain(|event| !matches!(event.kind, EventKind::Progress));

@@ -53,7 +53,9 @@ impl<R: Router> Subscription<R> {
         let shared = edge.keyspace_feeds.join(&edge.router, &edge.resources, edge.member(), &call.name, header);
         let (stream, wake) = (Stream::new(&mut shared.feed.borrow_mut()), Rc::new(Notify::new()));
         shared.streams.borrow_mut().insert(stream.id(), Rc::clone(&wake));
-        Ok(Self { stream, call: call.clone(), wake, started: shared.clock.now(), shared, max_reply_bytes: REPLY_BYTES })
+        let started = shared.clock.now();
+        let subscription = Self { stream, call: call.clone(), wake, started, shared, max_reply_bytes: REPLY_BYTES };
+        subscription.check_role().map(|()| subscription)
     }
 
     /// Returns the header for a response.
@@ -74,6 +76,7 @@ impl<R: Router> Subscription<R> {
                 Next::Send(Response::Compacted { .. } | Response::Rejected { .. }) | Next::End(_) => return Ok(None),
                 Next::Send(_) | Next::Continue => {}
                 Next::Call(call) => Box::pin(self.send(call)).await,
+                Next::Pause | Next::Idle if let Err(status) = self.check_role() => return Err(status),
                 Next::Pause => sleep(PAUSE).await,
                 Next::Idle => self.wake.notified().await,
             }
@@ -86,11 +89,14 @@ impl<R: Router> Subscription<R> {
         if self.shared.is_leaving(&*edge.router, &edge.resources, &map_of(&*edge.router)) {
             return Err(Status::STOPPED);
         }
-        if let Some(refusal) = self.shared.refusal.get() {
-            return Err(errors::of_reply(&edge.resources, &Reply::Refused(refusal)));
-        }
         let stalled = self.shared.feed.borrow().stalled_for(now).min(now.since(self.started));
-        if stalled > self.shared.patience { Err(no_leader(&self.call)) } else { Ok(()) }
+        if stalled > self.shared.patience { self.check_role().and(Err(no_leader(&self.call))) } else { Ok(()) }
+    }
+
+    /// Checks that the store is a primary. Call it when the stream has nothing to send, so that it includes the last writes.
+    pub(super) fn check_role(&self) -> Result<(), Status> {
+        let Some(refusal) = self.shared.refusal.get() else { return Ok(()) };
+        Err(errors::of_reply(&self.call.edge.resources, &Reply::Refused(refusal)))
     }
 
     pub(super) fn step(&mut self, reserve: &mut dyn FnMut(usize) -> bool) -> Next {
