@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use annulus_api::header::{CLUSTER, IDEMPOTENCY_AGE, IDEMPOTENCY_KEY};
 use annulus_types::UnknownCause;
+use annulus_types::id::ClusterId;
 use http::header::HeaderValue;
 use http::uri::Authority;
 use http::{Method, StatusCode};
@@ -19,7 +20,7 @@ use crate::missing_leader;
 use crate::readiness::is_suspicious;
 use crate::response_memory::ResponseMemory;
 use crate::transport::{Message, Reply, Transport, left_member, timed_out};
-use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
+use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, needs_primary, settles};
 
 /// Initial backoff between two rounds of attempts. Doubles after each round.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
@@ -44,6 +45,8 @@ pub(crate) struct Call<'a> {
     /// Set if the message includes the remaining time.
     pub(crate) complete: Option<&'a Complete<'a>>,
     pub(crate) safety: Safety,
+    /// The store at which an earlier call may have applied the same request.
+    pub(crate) earlier_store: Option<ClusterId>,
     /// The overall timeout. Time in which bodies make progress does not count.
     pub(crate) time: Duration,
     /// The timeout of one attempt. Defaults to the overall timeout, or to a fraction of it for retryable calls.
@@ -71,6 +74,8 @@ struct RetryState {
     leader: Option<Authority>,
     /// Set if an earlier attempt may have been applied.
     first_unknown: Option<UnknownAttempt>,
+    /// The store of that attempt, or of an earlier call.
+    unknown_at: Option<ClusterId>,
     last_error: String,
     retry_cause: RetryCause,
     /// The response to the last attempt, if it was a temporary rejection.
@@ -154,18 +159,14 @@ impl Call<'_> {
     }
 
     async fn retry_loop(&self, transport: &Transport, directory: &Directory) -> Result<Reply, Box<GaveUp>> {
-        let mut retry = RetryState::new(self.time);
+        let mut retry = RetryState::new(self.time, self.earlier_store);
         loop {
             let table = directory.table(retry.deadline).await.map_err(|error| retry.end(error))?;
             let Some(address) = directory.choose(&table, self.target, &retry.tried).await else {
                 self.wait(directory, &table, &mut retry, None).await?;
                 continue;
             };
-            // A wait, or a request for the ring, can take longer than planned.
-            let is_rejected_write = self.safety != Safety::Read && retry.attempts > 0 && retry.first_unknown.is_none();
-            if is_rejected_write && Instant::now() >= retry.last_round {
-                return Err(retry.give_up());
-            }
+            self.check_attempt(&table, &mut retry)?;
             retry.attempts += 1;
             if retry.attempts > 1 {
                 directory.count_retry();
@@ -198,6 +199,7 @@ impl Call<'_> {
                     retry.record_error(&address, &reason, RetryCause::Unavailable);
                     let reason = format!("{address}: {reason}");
                     retry.first_unknown.get_or_insert(UnknownAttempt { reason, cause });
+                    retry.unknown_at.get_or_insert(table.ring.cluster);
                     let next = self.after_loss(directory, &table, &mut retry, address).await?;
                     if !self.safety.repeatable() {
                         return Err(retry.give_up());
@@ -222,6 +224,24 @@ impl Call<'_> {
                 self.wait(directory, &table, &mut retry, after).await?;
             }
         }
+    }
+
+    /// Fails if a write must not be sent again.
+    fn check_attempt(&self, table: &Table, retry: &mut RetryState) -> Result<(), Box<GaveUp>> {
+        // A wait, or a request for the ring, can take longer than planned.
+        let is_rejected_write = self.safety != Safety::Read && retry.attempts > 0 && retry.first_unknown.is_none();
+        if is_rejected_write && Instant::now() >= retry.last_round {
+            return Err(retry.give_up());
+        }
+        // A successor can have the write, but has neither its idempotency key nor the id of its transaction.
+        let is_repeatable = matches!(self.safety, Safety::Read | Safety::Idempotent);
+        if !is_repeatable && retry.unknown_at.is_some_and(|store| table.succeeds(store)) {
+            let reason =
+                "another store has taken over, and does not know whether an earlier attempt was applied".to_owned();
+            retry.first_unknown.get_or_insert(UnknownAttempt { reason, cause: UnknownCause::Unreported });
+            return Err(retry.give_up());
+        }
+        Ok(())
     }
 
     /// A GET fails if its body did not fit in memory. For other methods, the status is the result.
@@ -250,7 +270,8 @@ impl Call<'_> {
             // The request's own header names a different store.
             Ok(reply)
                 if reply.status == StatusCode::MISDIRECTED_REQUEST
-                    && self.message.headers.get_all(CLUSTER).iter().any(|named| *named != table.cluster) =>
+                    && self.message.headers.get_all(CLUSTER).iter().any(|named| *named != table.cluster)
+                    && !table.succeeds_named(&self.message.headers) =>
             {
                 Verdict::Answered(reply)
             }
@@ -277,6 +298,10 @@ impl Call<'_> {
         }
         if let Some(age) = age.filter(|_| self.message.headers.contains_key(IDEMPOTENCY_KEY)) {
             add_age(message.to_mut(), age);
+        }
+        if table.succeeds_named(&message.headers) {
+            // The successor decides whether the token of the request is still valid.
+            message.to_mut().headers.remove(CLUSTER);
         }
         let may_retry = self.max_attempts > 1;
         // An unready member, such as one that stops, may still report an outcome that no retry could find out. A wait for a lock
@@ -320,6 +345,9 @@ impl Call<'_> {
         }
         if is_suspicious(&message, &sent) {
             directory.suspect(table, to);
+            if sent.as_ref().is_ok_and(needs_primary) {
+                Box::pin(directory.seek_successor(table, deadline)).await;
+            }
         }
         sent
     }
@@ -356,7 +384,7 @@ impl Call<'_> {
     ) -> Result<Next, Box<GaveUp>> {
         let new = self.new_leader(directory, table, retry).await?;
         let untried = new.is_some_and(|leader| !retry.tried.contains(&leader));
-        Ok(if untried { Next::Retry } else { Next::Wait(after) })
+        Ok(if untried || directory.store() != Some(table.ring.cluster) { Next::Retry } else { Next::Wait(after) })
     }
 
     /// Returns the leader for the key, if known.
@@ -377,8 +405,8 @@ impl Call<'_> {
         Ok(leader.filter(|leader| Some(leader) != retry.leader.as_ref()))
     }
 
-    /// Backs off before the next round. Returns early if the leader changes, because the requested delay applied to the
-    /// old leader.
+    /// Backs off before the next round. Returns early if the leader or the store changes, because the requested delay applied to the
+    /// old one.
     async fn wait(
         &self,
         directory: &Directory,
@@ -389,7 +417,9 @@ impl Call<'_> {
         let until = retry.next_round(after)?;
         while until - Instant::now() > RING_POLL_INTERVAL {
             sleep(RING_POLL_INTERVAL).await;
-            if retry.retry_cause == RetryCause::Unavailable && self.new_leader(directory, table, retry).await?.is_some()
+            if retry.retry_cause == RetryCause::Unavailable
+                && (self.new_leader(directory, table, retry).await?.is_some()
+                    || directory.store() != Some(table.ring.cluster))
             {
                 return Ok(());
             }
@@ -406,7 +436,7 @@ impl Call<'_> {
 }
 
 impl RetryState {
-    fn new(time: Duration) -> Self {
+    fn new(time: Duration, unknown_at: Option<ClusterId>) -> Self {
         let began = Instant::now();
         let deadline = began + time;
         Self {
@@ -420,6 +450,7 @@ impl RetryState {
             tls_rounds: 0,
             leader: None,
             first_unknown: None,
+            unknown_at,
             last_error: "timed out before the first attempt".to_owned(),
             retry_cause: RetryCause::Unavailable,
             refusal: None,

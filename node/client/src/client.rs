@@ -70,6 +70,8 @@ impl Builder {
     ///
     /// Watches get the reset `other-store`. Locks of the old store are lost, and their fences are rejected. Versions of the old store
     /// can match other values in the new one.
+    ///
+    /// Without this option, the client still follows a promoted standby that has taken over at the endpoints.
     pub fn follow_replaced_store(mut self, is_on: bool) -> Self {
         self.follows_replaced_store = is_on;
         self
@@ -221,6 +223,7 @@ impl Client {
             message,
             complete,
             safety,
+            earlier_store: None,
             time,
             attempt_timeout: None,
             max_attempts,

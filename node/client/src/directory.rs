@@ -2,15 +2,19 @@
 //!
 //! Only one caller fetches the ring at a time. The others continue with the cached ring, or use the result of that
 //! fetch.
+//!
+//! The directory changes to a [successor](crate::successor) when the store rejects a request because it is not the primary, or when an
+//! endpoint leads to the successor and no member responds as a primary.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use annulus_api::header::CLUSTER;
 use annulus_types::id::{ClusterId, MemberId};
-use http::HeaderValue;
 use http::uri::Authority;
+use http::{HeaderMap, HeaderValue};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -23,6 +27,7 @@ use crate::lookups::Lookups;
 use crate::reach::Reach;
 use crate::readiness::Readiness;
 use crate::ring::Ring;
+use crate::successor::{self, Found};
 use crate::transport::Transport;
 use crate::verdict::MAX_TLS_ROUNDS;
 
@@ -36,6 +41,10 @@ const DISCOVER_AGAIN_AFTER: Duration = Duration::from_millis(200);
 const FETCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of other addresses that are probed when a member is silent.
 const MAX_WITNESSES: usize = 8;
+/// Minimum interval between two searches for a successor. Each opens a connection to each endpoint.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of earlier stores whose tokens the client still uses.
+const MAX_PREDECESSORS: usize = 16;
 
 /// A ring with its addresses parsed.
 #[derive(Debug)]
@@ -43,6 +52,8 @@ pub(crate) struct Table {
     pub(crate) ring: Arc<Ring>,
     /// The cluster id, for the `Annulus-Cluster` header.
     pub(crate) cluster: HeaderValue,
+    /// The ids of the stores that the client has left for their successors, the latest one first.
+    pub(crate) predecessors: Vec<HeaderValue>,
     /// Client addresses of the members, in ring order. `None` if an address is invalid.
     addresses: Vec<Option<Authority>>,
     /// For each partition, the members to try in order of preference, as indexes into `addresses`.
@@ -76,6 +87,8 @@ pub(crate) struct Directory {
     table: RwLock<Option<Arc<Table>>>,
     /// The end time of the last fetch. Locked during a fetch.
     fetching: tokio::sync::Mutex<Option<Instant>>,
+    /// The end time of the last search for a successor. Locked during a search.
+    searching: tokio::sync::Mutex<Option<Instant>>,
     newest_epoch: AtomicU64,
     /// Address that reported this epoch, and so has that ring.
     epoch_source: Mutex<Option<Authority>>,
@@ -118,6 +131,7 @@ impl Directory {
             sidecar: OnceLock::new(),
             table: RwLock::new(None),
             fetching: tokio::sync::Mutex::new(None),
+            searching: tokio::sync::Mutex::new(None),
             newest_epoch: AtomicU64::new(0),
             epoch_source: Mutex::new(None),
             reach,
@@ -188,7 +202,10 @@ impl Directory {
         deadline: Instant,
         last: &mut Option<Instant>,
     ) -> Result<Option<Arc<Table>>, Error> {
-        let (mut tried, mut denial, mut successor) = (Vec::new(), None, None);
+        if let Some(table) = self.current().filter(|table| table.cluster != old.cluster) {
+            return Ok(Some(table));
+        }
+        let (mut tried, mut denial, mut replacement) = (Vec::new(), None, None);
         let mut epoch_source = self.epoch_source.lock().unwrap_or_else(PoisonError::into_inner).take();
         loop {
             let address = match epoch_source.take() {
@@ -204,13 +221,20 @@ impl Directory {
                 Ok(ring) if ring.cluster != old.ring.cluster && !self.seeds.contains(&address) => {
                     self.reach.mark_down(&address);
                 }
-                // The old store stays in use while one of its members responds.
-                Ok(ring) if ring.cluster != old.ring.cluster && self.follows => successor = Some(ring),
+                // Boxed, because each call stores this future.
                 Ok(ring) if ring.cluster != old.ring.cluster => {
-                    self.is_replaced.send_replace(true);
-                    let known = (self.seeds[0].to_string(), old.ring.cluster);
-                    let other = (address.to_string(), ring.cluster);
-                    return Err(Error::TwoClusters { first: Box::new(known), second: Box::new(other) });
+                    match Box::pin(self.examine(old, &address, deadline)).await {
+                        Found::Promoted(ring) => return Ok(Some(self.install_successor(old, *ring))),
+                        // The old store stays in use while one of its members responds.
+                        Found::Unrelated if self.follows => replacement = Some(ring),
+                        Found::Unrelated => {
+                            self.is_replaced.send_replace(true);
+                            let known = (self.seeds[0].to_string(), old.ring.cluster);
+                            let other = (address.to_string(), ring.cluster);
+                            return Err(Error::TwoClusters { first: Box::new(known), second: Box::new(other) });
+                        }
+                        Found::OwnPrimary | Found::NoPrimary => self.reach.mark_down(&address),
+                    }
                 }
                 Ok(ring) => {
                     self.reach.mark_up(&address);
@@ -218,18 +242,56 @@ impl Directory {
                 }
                 // Another member may have a newer policy.
                 Err(NoRing::Denied(problem)) => denial = Some(Error::Refused(problem)),
-                Err(_) if Instant::now() >= deadline && successor.is_none() => return Ok(None),
+                Err(_) if Instant::now() >= deadline && replacement.is_none() => return Ok(None),
                 Err(_) => self.reach.mark_down(&address),
             }
             tried.push(address);
         }
-        match successor {
+        match replacement {
             Some(ring) => {
                 tracing::warn!(old = %old.ring.cluster, new = %ring.cluster, "the store was replaced; using the new one");
                 Ok(Some(self.install(ring)))
             }
             None => denial.map_or(Ok(None), Err),
         }
+    }
+
+    /// Examines an endpoint that has returned the ring of another store. A promoted one counts only if the old one is not a primary.
+    async fn examine(&self, old: &Table, endpoint: &Authority, deadline: Instant) -> Found {
+        let (own, limit) = (old.ring.cluster, deadline.min(Instant::now() + FETCH_TIMEOUT));
+        let found = successor::ask(&self.transport, endpoint, own, limit).await;
+        if !matches!(found, Found::Promoted(_)) {
+            return found;
+        }
+        // The deadline of one call must not decide that the members are gone.
+        let (members, limit) = (self.witnesses(old, endpoint), Instant::now() + FETCH_TIMEOUT);
+        let own_primary = |found| matches!(found, Found::OwnPrimary).then_some(found);
+        successor::find(&self.transport, members, own, limit, own_primary).await.unwrap_or(found)
+    }
+
+    /// Changes to the successor of a store that has rejected a request because it is not the primary, if an endpoint leads to one.
+    pub(crate) async fn seek_successor(&self, old: &Table, deadline: Instant) {
+        let is_current = || self.current().is_some_and(|table| table.cluster == old.cluster);
+        let Ok(mut last) = self.searching.try_lock() else { return };
+        if last.is_some_and(|last| last.elapsed() < SEARCH_INTERVAL) || !is_current() {
+            return;
+        }
+        let limit = deadline.min(Instant::now() + FETCH_TIMEOUT);
+        let promoted = |found| if let Found::Promoted(ring) = found { Some(ring) } else { None };
+        let ring = successor::find(&self.transport, self.seeds.clone(), old.ring.cluster, limit, promoted).await;
+        *last = Some(Instant::now());
+        let Some(ring) = ring else { return };
+        // A running fetch would install the old ring again.
+        let _fetching = self.fetching.lock().await;
+        if is_current() {
+            self.install_successor(old, *ring);
+        }
+    }
+
+    fn install_successor(&self, old: &Table, ring: Ring) -> Arc<Table> {
+        tracing::info!(old = %old.ring.cluster, new = %ring.cluster, "a promoted standby has taken over; using that store");
+        let predecessors = [&old.cluster].into_iter().chain(&old.predecessors).take(MAX_PREDECESSORS);
+        self.install_with(ring, predecessors.cloned().collect())
     }
 
     /// Fetches the first ring. Queries all endpoints, to detect endpoints that belong to different clusters.
@@ -255,7 +317,7 @@ impl Directory {
                 None => fetches.join_next().await,
             };
             let Some(Ok((fetched, seed))) = next else { break };
-            let Fetched { ring, needs_relay } = match fetched {
+            let Fetched { ring, needs_relay, .. } = match fetched {
                 Ok(fetched) => fetched,
                 Err(failure) => {
                     if matches!(failure, NoRing::Denied(_)) {
@@ -351,9 +413,14 @@ impl Directory {
         others.take(MAX_WITNESSES).cloned().collect()
     }
 
-    /// Returns the current store, if it can change. Tokens are valid only in the store that has issued them.
+    /// Returns the current store, if an unrelated one can replace it. Tokens are valid only in their store and its successors.
     pub(crate) fn changeable_store(&self) -> Option<ClusterId> {
         self.follows.then(|| self.current())?.map(|table| table.ring.cluster)
+    }
+
+    /// Returns the id of the current store, if any.
+    pub(crate) fn store(&self) -> Option<ClusterId> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(|table| table.ring.cluster)
     }
 
     pub(crate) fn count_retry(&self) {
@@ -372,6 +439,11 @@ impl Directory {
 
     /// Caches a ring unless it is older than the current one. The member that sent it may lag behind.
     fn install(&self, ring: Ring) -> Arc<Table> {
+        let same_store = self.current().filter(|table| table.ring.cluster == ring.cluster);
+        self.install_with(ring, same_store.map(|table| table.predecessors.clone()).unwrap_or_default())
+    }
+
+    fn install_with(&self, ring: Ring, predecessors: Vec<HeaderValue>) -> Arc<Table> {
         let mut current = self.table.write().unwrap_or_else(PoisonError::into_inner);
         let same_store = current.as_ref().filter(|table| table.ring.cluster == ring.cluster);
         let ring = match same_store {
@@ -381,7 +453,7 @@ impl Directory {
         let generation = current.as_ref().map_or(0, |table| table.generation + 1);
         // A response may report an epoch whose ring no reachable member has. Do not keep fetching it forever.
         self.newest_epoch.store(ring.epoch, Ordering::Relaxed);
-        let table = Table::new(ring, generation);
+        let table = Table::new(ring, generation, predecessors);
         if let Some(old) = same_store.filter(|old| old.ring.epoch == table.ring.epoch) {
             table.keep_known_leaders(old);
         }
@@ -395,7 +467,7 @@ impl Directory {
 }
 
 impl Table {
-    fn new(ring: Arc<Ring>, generation: u64) -> Self {
+    fn new(ring: Arc<Ring>, generation: u64, predecessors: Vec<HeaderValue>) -> Self {
         let index = |id| ring.members.iter().position(|member| member.id == id);
         let preferences = ring.assignments().iter().map(|assignment| {
             let followers = assignment.replicas.iter().filter(|id| Some(**id) != assignment.leader);
@@ -405,7 +477,18 @@ impl Table {
         let known_leaders = preferences.iter().map(|_| KnownLeader::default()).collect();
         let addresses = ring.members.iter().map(|member| member.client_address.parse().ok()).collect();
         let cluster = HeaderValue::try_from(ring.cluster.to_string()).expect("digits and hyphens");
-        Self { cluster, addresses, preferences, known_leaders, ring, generation }
+        Self { cluster, predecessors, addresses, preferences, known_leaders, ring, generation }
+    }
+
+    /// Whether this is another store that has taken over from `store`.
+    pub(crate) fn succeeds(&self, store: ClusterId) -> bool {
+        store != self.ring.cluster && self.predecessors.iter().any(|earlier| *earlier == store.to_string())
+    }
+
+    /// Whether these headers name another store that this one has taken over from.
+    pub(crate) fn succeeds_named(&self, headers: &HeaderMap) -> bool {
+        let is_predecessor = |named: &HeaderValue| *named != self.cluster && self.predecessors.contains(named);
+        !self.predecessors.is_empty() && headers.get(CLUSTER).is_some_and(is_predecessor)
     }
 
     /// Records the leader of the key's partition. Leaders change without a new epoch, and a node may not know all of

@@ -1,10 +1,10 @@
 //! Fetches the ring from one address, and classifies the failures.
 
-use annulus_api::header::RELAY;
+use annulus_api::header::{PREFER, RELAY, ROLE, WITH_ROLE};
 use annulus_api::problem::Kind;
 use annulus_api::route::Route;
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use tokio::time::Instant;
 
 use crate::connection::Failure;
@@ -32,14 +32,35 @@ pub(crate) struct Fetched {
     pub(crate) ring: Ring,
     /// Whether the response had the header [`RELAY`].
     pub(crate) needs_relay: bool,
+    /// The value of the header [`ROLE`].
+    pub(crate) role: Option<String>,
 }
 
 /// Fetches the ring from one address.
 pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Fetched, NoRing> {
+    fetch_with(transport, address, HeaderMap::new(), deadline).await
+}
+
+/// Fetches the ring and the role of the store.
+pub(crate) async fn fetch_with_role(
+    transport: &Transport,
+    address: &Authority,
+    deadline: Instant,
+) -> Result<Fetched, NoRing> {
+    fetch_with(transport, address, HeaderMap::from_iter([(PREFER, HeaderValue::from_static(WITH_ROLE))]), deadline)
+        .await
+}
+
+async fn fetch_with(
+    transport: &Transport,
+    address: &Authority,
+    headers: HeaderMap,
+    deadline: Instant,
+) -> Result<Fetched, NoRing> {
     let message = Message {
         method: Method::GET,
         path: PathAndQuery::from_static(Route::Ring.path()),
-        headers: HeaderMap::new(),
+        headers,
         body: bytes::Bytes::new(),
     };
     let reply = match transport.send(address, &message, deadline).await {
@@ -57,8 +78,9 @@ pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: 
         failure => NoRing::NoResponse(failure),
     })?;
     if reply.status == StatusCode::OK {
+        let role = reply.headers.get(ROLE).map(|role| String::from_utf8_lossy(role.as_bytes()).into_owned());
         return serde_json::from_slice(&reply.body)
-            .map(|ring| Fetched { ring, needs_relay: reply.headers.contains_key(RELAY) })
+            .map(|ring| Fetched { ring, needs_relay: reply.headers.contains_key(RELAY), role })
             .map_err(|_| wrong_port("its response to GET /v1/ring does not describe a store"));
     }
     let problem = Box::new(reply.problem());

@@ -91,6 +91,7 @@ mod scan;
 pub mod sidecar;
 #[cfg(feature = "admin")]
 pub mod standby;
+mod successor;
 mod text;
 #[cfg(feature = "tls")]
 mod tls;

@@ -31,6 +31,7 @@ impl Client {
             },
             complete: None,
             safety: Safety::Read,
+            earlier_store: None,
             time: self.deadline().saturating_add(needs),
             attempt_timeout: Some(needs.saturating_add(self.deadline() / 4)),
             max_attempts: self.max_attempts(),

@@ -78,6 +78,15 @@ impl Transport {
         Self::Plain(pool(tcp_connector()))
     }
 
+    /// Returns a transport with the same credentials, and without open connections.
+    pub(crate) fn with_new_pool(&self) -> Self {
+        match self {
+            Self::Plain(_) => Self::plain(),
+            #[cfg(feature = "tls")]
+            Self::Tls(https) => Self::Tls(std::sync::Arc::new(https.with_new_pool())),
+        }
+    }
+
     pub(crate) fn uses_tls(&self) -> bool {
         !matches!(self, Self::Plain(_))
     }

@@ -14,11 +14,14 @@
 
 use std::time::Duration;
 
+use annulus_api::lock::LocksRenewed;
 use annulus_api::problem::Kind;
 use annulus_types::UnknownCause;
 use http::StatusCode;
 
 use crate::connection::Failure;
+use crate::problem::Problem;
+use crate::successor::is_not_primary;
 use crate::transport::Reply;
 
 /// A call ends after this many rounds in which every handshake failed. One is not enough, because several members can be behind one address.
@@ -125,6 +128,15 @@ pub(crate) fn classify(safety: Safety, result: Result<Reply, Failure>) -> Verdic
         }
         _ => Verdict::Answered(reply),
     }
+}
+
+/// Returns whether the store has rejected a request, or a renewal in it, because it is not a primary.
+pub(crate) fn needs_primary(reply: &Reply) -> bool {
+    if reply.status != StatusCode::OK {
+        return is_not_primary(&reply.problem());
+    }
+    let renewed = serde_json::from_slice::<LocksRenewed<'_, Problem>>(&reply.body);
+    renewed.is_ok_and(|renewed| renewed.locks.iter().filter_map(|lock| lock.problem.as_ref()).any(is_not_primary))
 }
 
 /// Returns whether this status determines the outcome, although an earlier attempt may have been applied.

@@ -1,5 +1,6 @@
 //! Standbys and switchovers with real processes. The simulator checks their protocol with a crash at every step.
 
+mod applications;
 mod bank;
 mod faults;
 mod following;

@@ -451,6 +451,7 @@ impl Acquisition {
             message: self.message.clone(),
             complete: Some(&complete),
             safety: Safety::Once,
+            earlier_store: None,
             time: self.end().map_or(longest, |end| end.saturating_duration_since(now).min(longest)),
             attempt_timeout: Some(wait + self.deadline / ATTEMPT_DIVISOR),
             max_attempts: self.client.max_attempts(),

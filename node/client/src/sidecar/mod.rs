@@ -44,6 +44,9 @@
 //! pod's administrator. With a client that [follows a replaced store](crate::Builder::follow_replaced_store), it drops its
 //! locks and continues.
 //!
+//! A promoted standby is an exception. It has the data of the old store, and never issues its tokens again. So the sidecar continues
+//! with it, and keeps renewing its locks.
+//!
 //! # Why the liveness probe uses loopback
 //!
 //! Any client that reaches the pod can use up the connections of the status port. A probe on that port would then time

@@ -77,6 +77,7 @@ async fn read_key(edge: &Edge) -> Result<(), String> {
         message: Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() },
         complete: None,
         safety: Safety::Read,
+        earlier_store: None,
         time: PROBE_TIMEOUT,
         attempt_timeout: None,
         max_attempts: edge.client.max_attempts(),

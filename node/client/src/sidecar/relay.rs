@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_api::header::{FENCE, IDEMPOTENCY_KEY, LOCK, PREFIX, RELAY};
+use annulus_api::header::{FENCE, IDEMPOTENCY_AGE, IDEMPOTENCY_KEY, LOCK, PREFIX, RELAY, ROLE, role};
 use annulus_api::route::Route;
 use annulus_http::response::Response;
 use annulus_http::{Body, RequestBody, upload};
@@ -97,8 +97,12 @@ impl Forward<'_> {
             _ => None,
         };
         let is_get = matches!(self.message.method, Method::GET | Method::HEAD);
+        // With an age, the application repeats a write.
+        let is_repeated = !is_get && self.message.headers.contains_key(IDEMPOTENCY_AGE);
+        let first_store = edge.client.directory().store();
         let (mut message, mut unknown_attempt) = (Some(self.message), None::<CallError>);
         loop {
+            let earlier_store = first_store.filter(|_| is_repeated || unknown_attempt.is_some());
             let time = until.saturating_duration_since(Instant::now());
             let again = (!is_get && self.safety.repeatable()).then(|| message.clone()).flatten();
             let call = Call {
@@ -106,6 +110,7 @@ impl Forward<'_> {
                 message: message.take().expect("the message is set before each round"),
                 complete,
                 safety: self.safety,
+                earlier_store,
                 time,
                 attempt_timeout: self.is_timed.then(|| time / TXN_ATTEMPT_DIVISOR),
                 max_attempts: edge.client.max_attempts(),
@@ -179,6 +184,13 @@ pub(super) async fn read(edge: &Edge, route: Route, parts: Parts) -> Result<Resp
     }
     if route == Route::Ring && edge.client.uses_tls() {
         reply.headers.insert(RELAY, HeaderValue::from_static("required"));
+    }
+    // A client that sends its requests to the members gets their rejections, and then asks the sidecar for the successor.
+    if route == Route::Ring
+        && reply.headers.get(ROLE).is_some_and(|role| role == role::NOT_PRIMARY)
+        && let Some(table) = edge.client.directory().current()
+    {
+        Box::pin(edge.client.directory().seek_successor(&table, Instant::now() + time)).await;
     }
     let long_body = reply.long_body.take();
     let mut response = response(reply);

@@ -123,7 +123,7 @@ impl Edge {
         }
         if is_relayed(port, route) {
             self.find_store(relay::time(self, parts.uri.query())).await?;
-            self.remove_own_cluster(&mut parts);
+            self.remove_own_cluster(&mut parts)?;
         }
         match (route, &parts.method) {
             (Route::Health, _) => Ok(probes::health()),
@@ -148,13 +148,22 @@ impl Edge {
 
     /// Removes `Annulus-Cluster` if it names this store, since the sidecar adds it to each attempt. If the header
     /// stayed, the sidecar would expect a rejection, and would neither retry the request nor let it wait for a lock.
-    fn remove_own_cluster(&self, parts: &mut Parts) {
-        if parts.headers.contains_key(CLUSTER)
-            && let Some(table) = self.client.directory().current()
-            && parts.headers.get_all(CLUSTER).iter().eq([&table.cluster])
-        {
+    ///
+    /// Rejects a request for a store that the sidecar has left, because its client would send that to the successor.
+    fn remove_own_cluster(&self, parts: &mut Parts) -> Result<(), Problem> {
+        let table = parts.headers.contains_key(CLUSTER).then(|| self.client.directory().current());
+        let Some(table) = table.flatten() else { return Ok(()) };
+        if table.succeeds_named(&parts.headers) {
+            let cluster = table.ring.cluster.to_string();
+            let detail = format!(
+                "store {cluster} has taken over from that of the request; nothing was changed; read the ring again"
+            );
+            return Err(Problem::new(Kind::WrongCluster, detail).with("cluster", cluster));
+        }
+        if parts.headers.get_all(CLUSTER).iter().eq([&table.cluster]) {
             parts.headers.remove(CLUSTER);
         }
+        Ok(())
     }
 
     /// Waits until a member of the store has responded: a sidecar can start before its store. Once it is found, this takes no time.

@@ -7,6 +7,7 @@
 mod connector;
 mod token;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_tls::{Connector, Options};
@@ -45,7 +46,8 @@ impl Settings {
 #[derive(Debug)]
 pub(crate) struct Https {
     pool: HyperClient<HttpsConnector, Upload>,
-    token: Option<Token>,
+    connector: HttpsConnector,
+    token: Option<Arc<Token>>,
     may_have_certificate: bool,
 }
 
@@ -61,12 +63,14 @@ impl Https {
             None => Connector::new(files)
                 .map_err(|error| invalid("TLS file", error.file.trim_matches('`'), &error.reason))?,
         };
-        let token = token.map(Token::new).transpose()?;
-        Ok(Self {
-            pool: pool(HttpsConnector { tcp: tcp_connector(), tls, reports_age: may_have_certificate }),
-            token,
-            may_have_certificate,
-        })
+        let token = token.map(Token::new).transpose()?.map(Arc::new);
+        let connector = HttpsConnector { tcp: tcp_connector(), tls, reports_age: may_have_certificate };
+        Ok(Self { pool: pool(connector.clone()), connector, token, may_have_certificate })
+    }
+
+    pub(crate) fn with_new_pool(&self) -> Self {
+        let (connector, token) = (self.connector.clone(), self.token.clone());
+        Self { pool: pool(connector.clone()), connector, token, may_have_certificate: self.may_have_certificate }
     }
 
     pub(crate) fn has_credentials(&self) -> bool {
@@ -78,7 +82,7 @@ impl Https {
         &self,
         request: impl Fn() -> Request<Upload>,
     ) -> std::result::Result<Response<Incoming>, HyperError> {
-        let (mut authorization, mut may_repeat) = (self.token.as_ref().map(Token::header), true);
+        let (mut authorization, mut may_repeat) = (self.token.as_deref().map(Token::header), true);
         loop {
             // The block keeps the request out of the future.
             let (captured, response) = {

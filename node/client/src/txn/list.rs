@@ -115,6 +115,7 @@ async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
         // The lookup resolves an open transaction, which can take as long as running one.
         complete: Some(&|message, left| message.path = timed(path.path(), left)),
         safety: Safety::Read,
+        earlier_store: None,
         time,
         attempt_timeout: Some(time / ATTEMPT_DIVISOR),
         max_attempts: client.max_attempts(),

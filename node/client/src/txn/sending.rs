@@ -77,9 +77,9 @@ impl Submission {
     }
 
     pub(super) async fn done(&self) -> Result<Report> {
-        let mut unknown_attempt = None;
+        let (mut unknown_attempt, first_store) = (None, self.client.directory().store());
         loop {
-            let reply = match self.attempt().await {
+            let reply = match self.attempt(first_store.filter(|_| unknown_attempt.is_some())).await {
                 Ok(reply) => reply,
                 Err(error) => return Err(self.end(unknown_attempt, error)),
             };
@@ -96,7 +96,7 @@ impl Submission {
         }
     }
 
-    async fn attempt(&self) -> Result<Reply> {
+    async fn attempt(&self, earlier_store: Option<ClusterId>) -> Result<Reply> {
         let complete = |message: &mut Message, left| message.path = timed(Route::NewTxn.path(), left);
         let max_attempts = self.client.max_attempts();
         let share = if max_attempts > 1 { ATTEMPT_DIVISOR } else { 1 };
@@ -105,6 +105,7 @@ impl Submission {
             message: self.message.clone(),
             complete: Some(&complete),
             safety: self.safety,
+            earlier_store,
             time: self.until.saturating_duration_since(Instant::now()),
             attempt_timeout: Some(self.time / share),
             max_attempts,

@@ -27,6 +27,7 @@ use crate::options::with_timeout;
 use crate::problem::Problem;
 use crate::rejection::read_refusal;
 use crate::response_memory::{GrowingBuffer, MemoryLimit, ResponseMemory};
+use crate::successor::is_not_primary;
 use crate::transfer::Download;
 use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply};
 use crate::verdict::Safety;
@@ -74,6 +75,8 @@ pub(crate) struct Reader {
     first: Option<Block>,
     /// The reason why the last connection ended.
     last_error: String,
+    /// Whether the last connection ended because the store is not a primary.
+    needs_primary: bool,
     delay: Duration,
 }
 
@@ -111,6 +114,7 @@ impl Reader {
             has_start: false,
             first: None,
             last_error,
+            needs_primary: false,
             delay: Duration::ZERO,
         }
     }
@@ -153,6 +157,7 @@ impl Reader {
             message: Message { method: Method::GET, path: self.path.clone(), headers, body: Bytes::new() },
             complete,
             safety: Safety::Read,
+            earlier_store: None,
             time,
             attempt_timeout: None,
             max_attempts: self.client.max_attempts(),
@@ -187,7 +192,9 @@ impl Reader {
         }
         match block.field("event").and_then(|name| EventName::parse(str::from_utf8(name).ok()?)) {
             Some(EventName::Error) => {
-                self.disconnect(Problem::read(503, block.field("data").unwrap_or_default()).detail);
+                let problem = Problem::read(503, block.field("data").unwrap_or_default());
+                self.needs_primary = is_not_primary(&problem);
+                self.disconnect(problem.detail);
                 return None;
             }
             Some(EventName::Reset) => drop(self.headers.insert(PREFER, HeaderValue::from_static(CONTINUE_RESET))),
@@ -238,7 +245,11 @@ impl Reader {
         let delay = self.delay.mul_f64(rand::rng().random_range(0.5..1.0));
         self.delay = (2 * self.delay).clamp(FIRST_DELAY, STABLE_AFTER);
         sleep(delay).await;
-        self.client.directory().count_retry();
+        let directory = self.client.directory();
+        if let Some(table) = directory.current().filter(|_| std::mem::take(&mut self.needs_primary)) {
+            Box::pin(directory.seek_successor(&table, Instant::now() + RECONNECT_TIMEOUT)).await;
+        }
+        directory.count_retry();
         match self.connect(RECONNECT_TIMEOUT).await {
             Ok(()) | Err(OpenError::Failed(Error::Unavailable { .. })) => Ok(()),
             Err(OpenError::Rejected(reply)) if reply.retry_after().is_some() || reply.status.is_server_error() => {

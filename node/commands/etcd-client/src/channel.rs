@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use annulus_tls::Connector;
 use http::StatusCode;
@@ -12,6 +13,8 @@ use crate::link::{Failure, Link, Pings};
 
 /// Maximum number of servers that one search for a ready member tries.
 const MAX_REPLACEMENTS: usize = 3;
+/// Minimum age of a connection that is replaced because its store is not the primary. Otherwise each rejected call would open one.
+const LEAVE_STORE_AFTER: Duration = Duration::from_millis(250);
 
 /// The servers of one etcd or store.
 #[derive(Debug)]
@@ -128,6 +131,20 @@ impl Channel {
         let was_current = state.current.take_if(|current| current.is_same(link)).is_some();
         if was_current {
             state.failed_at.insert(link.address().clone(), Instant::now());
+        }
+        was_current
+    }
+
+    /// Opens the next connection to an endpoint, which may lead to the primary by now. The members remain as a fallback. Returns
+    /// whether the link was the current one.
+    pub(crate) fn leave_store(&self, link: &Link) -> bool {
+        let was_current = link.opened.elapsed() >= LEAVE_STORE_AFTER && self.abandon(link);
+        if was_current {
+            let State { members, failed_at, .. } = &mut *self.state();
+            let others = members.iter().filter(|member| !self.endpoints.contains(member));
+            // Of two addresses with the same time, the member would come first.
+            let later = Instant::now() + Duration::from_nanos(1);
+            failed_at.extend(others.map(|member| (member.clone(), later)));
         }
         was_current
     }

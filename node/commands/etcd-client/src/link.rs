@@ -20,7 +20,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex, mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Unread bytes of one call.
 const STREAM_WINDOW: u32 = 256 * 1024;
@@ -66,6 +66,7 @@ pub struct Link {
     scheme: Scheme,
     sender: SendRequest<BoxBody<Bytes, Infallible>>,
     pub(crate) readiness: Arc<Readiness>,
+    pub(crate) opened: Instant,
 }
 
 /// The readiness probes that all calls of a connection share.
@@ -101,6 +102,7 @@ impl Link {
             scheme: if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP },
             sender,
             readiness: Arc::default(),
+            opened: Instant::now(),
         })
     }
 

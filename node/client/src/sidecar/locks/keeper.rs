@@ -348,6 +348,11 @@ impl Keeper {
         self.version
     }
 
+    /// Raises the version, so that the state file is written again.
+    pub(crate) fn mark_changed(&mut self) {
+        self.version += 1;
+    }
+
     /// Marks expired locks as lost. This runs for every request and renewal, so it scans the locks only after
     /// `quiet_until`.
     fn expire(&mut self, now: BootInstant) {

@@ -75,7 +75,7 @@ pub(super) struct Locks {
     metrics: Arc<Metrics>,
     /// The cluster id in the state file of the previous process.
     restored_cluster: Option<ClusterId>,
-    /// The store that has granted the keeper's locks, if the client can change its store. Locked after the keeper.
+    /// The store that has granted the keeper's locks, or has taken over from that one. Locked after the keeper.
     store: Mutex<Option<ClusterId>>,
 }
 
@@ -119,15 +119,13 @@ impl Locks {
     fn with<T>(&self, action: impl FnOnce(&mut Keeper, BootInstant) -> T) -> T {
         let mut keeper = self.keeper.lock().unwrap_or_else(PoisonError::into_inner);
         let (version, losses) = (keeper.version(), keeper.losses());
-        if let Some(current) = self.client.directory().changeable_store()
-            && self
-                .store
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .replace(current)
-                .is_some_and(|old| old != current)
-        {
-            keeper.lose_all(BootInstant::now(), REPLACED);
+        if let Some(table) = self.client.directory().current() {
+            match self.store.lock().unwrap_or_else(PoisonError::into_inner).replace(table.ring.cluster) {
+                // The next renewals show whether the locks have moved. The state file must name the new store.
+                Some(old) if table.succeeds(old) => keeper.mark_changed(),
+                Some(old) if old != table.ring.cluster => keeper.lose_all(BootInstant::now(), REPLACED),
+                _ => {}
+            }
         }
         let result = action(&mut keeper, BootInstant::now());
         let (has_changed, lost) = (keeper.version() != version, keeper.losses() - losses);
@@ -144,6 +142,7 @@ impl Locks {
 
     /// Returns the store in which the tokens that were last read from the keeper are valid, if the client can change its store.
     pub(super) fn store(&self) -> Option<ClusterId> {
+        self.client.directory().changeable_store()?;
         *self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -134,6 +134,7 @@ impl Locks {
             message,
             complete: Some(&complete),
             safety: Safety::Keyed,
+            earlier_store: None,
             time,
             attempt_timeout: Some(time / 2),
             max_attempts: self.client.max_attempts(),

@@ -115,6 +115,12 @@ impl Upstream {
             // The token has expired during a stream, or the member does not know its key yet.
             Failure::Status(status) if status.code == Code::Unauthenticated => true,
             Failure::Status(status) if status.code != Code::Unavailable || status.is_busy() => false,
+            Failure::Status(status) if status.is_not_primary() => {
+                if link.is_some_and(|link| self.channel.leave_store(link)) {
+                    self.failed.notify_one();
+                }
+                true
+            }
             _ => {
                 if link.is_some_and(|link| self.channel.abandon(link)) {
                     tracing::info!(cause = %failure, "continuing the calls of the etcd API at another member");
