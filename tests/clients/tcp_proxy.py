@@ -117,9 +117,13 @@ class Proxy:
     def forward(self, target: Port | None = None) -> None:
         """Ends all connections and faults, and forwards new connections to `target` or to the original target."""
         self.refuse()
-        self.faults, self.connections = Faults(), []
-        self._acceptor = threading.Thread(target=self._accept, args=(self._listen(128), target or self._target), daemon=True)
+        self.faults, self.connections, self._selected = Faults(), [], target or self._target
+        self._acceptor = threading.Thread(target=self._accept, args=(self._listen(128),), daemon=True)
         self._acceptor.start()
+
+    def select(self, target: Port) -> None:
+        """Forwards new connections to `target`. Open ones stay with theirs, as with a Service of Kubernetes."""
+        self._selected = target
 
     def refuse(self) -> None:
         """Ends all connections, and stops listening."""
@@ -165,12 +169,12 @@ class Proxy:
         self._sockets.append(socket.create_server(self._port.pair, backlog=backlog))
         return self._sockets[-1]
 
-    def _accept(self, listener: socket.socket, target: Port) -> None:
+    def _accept(self, listener: socket.socket) -> None:
         with suppress(OSError):
             while True:
                 client, _ = listener.accept()
                 try:
-                    server = socket.create_connection(target.pair)
+                    server = socket.create_connection(self._selected.pair)
                 except OSError:
                     client.close()
                     continue

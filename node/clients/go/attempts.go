@@ -63,6 +63,11 @@ func (a *attempts) record(ctx context.Context, op *operation, answer *response, 
 	if !isLearned {
 		a.sender.probeAfter(a.target.address, answer)
 	}
+	if isNotPrimary(answer) {
+		a.servers.noteNotPrimary()
+		// Behind a load balancer, open connections stay with the old store.
+		a.sender.transport().CloseIdleConnections()
+	}
 	verdict, reason := op.judge(answer, err)
 	a.hasReached = a.hasReached || verdict != unsent
 	if verdict == done || verdict == refused {
@@ -76,6 +81,15 @@ func (a *attempts) record(ctx context.Context, op *operation, answer *response, 
 		a.handshake = reason
 	}
 	return verdict, reason
+}
+
+// isNotPrimary reports whether only another store can serve a request. The response can be nil.
+func isNotPrimary(answer *response) bool {
+	if answer == nil || answer.status != http.StatusServiceUnavailable {
+		return false
+	}
+	name := answer.problem().name()
+	return name == "not-primary" || name == "standby"
 }
 
 func (a *attempts) recordLoss(ctx context.Context, op *operation, lost *lostRequest) {

@@ -67,6 +67,10 @@ func (s *sender) runInSession(ctx, session context.Context, op *operation) error
 		if timed.Err() == nil || !budget.isCallers || now()-began >= shortestAttempt {
 			attempts.failure = reason
 		}
+		// The next primary can have the write, but has neither its idempotency key nor the id of its transaction.
+		if attempts.doubt != nil && isNotPrimary(answer) {
+			break
+		}
 		wait, err := attempts.backOff(timed, op, answer, verdict)
 		if err != nil {
 			return err

@@ -23,6 +23,8 @@ type servers struct {
 	// ring is nil before the first fetch, and after an endpoint has changed its store.
 	ring    *ring
 	refresh refreshState
+	// givenOnlyUntil is the end of the time in which only the given endpoints get operations, or zero.
+	givenOnlyUntil time.Time
 }
 
 // addressState is what the client knows about an address.
@@ -36,6 +38,9 @@ type addressState struct {
 	check chan struct{}
 	readiness
 }
+
+// givenOnlyTime is how long only the given endpoints get operations, after the store has reported that it is not the primary.
+const givenOnlyTime = 3 * time.Second
 
 // rank orders addresses by their last request. A lower rank is better.
 type rank int
@@ -86,13 +91,20 @@ func (s *servers) discovered() []string {
 
 // usable returns the addresses that may receive operations, with the given endpoints first. It needs the mutex.
 func (s *servers) usable() []string {
-	isUnproven := func(address string) bool { return !s.state(address).isProven }
+	isUnproven := func(address string) bool { return !s.isUsable(address) }
 	return slices.Concat(s.hosts, slices.DeleteFunc(s.discovered(), isUnproven))
 }
 
 // isUsable reports whether an endpoint or an address of the ring may receive operations. It needs the mutex.
 func (s *servers) isUsable(address string) bool {
-	return s.isGiven(address) || s.state(address).isProven
+	return s.isGiven(address) || s.state(address).isProven && (s.givenOnlyUntil.IsZero() || time.Now().After(s.givenOnlyUntil))
+}
+
+// noteNotPrimary prefers the given endpoints, because they may soon lead to the next primary.
+func (s *servers) noteNotPrimary() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.givenOnlyUntil = time.Now().Add(givenOnlyTime)
 }
 
 // target needs the mutex.

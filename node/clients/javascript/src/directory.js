@@ -5,6 +5,8 @@
  * requests, so a wrong choice only costs time.
  */
 
+import { performance } from 'node:perf_hooks';
+
 import { parseAddress } from './address.js';
 
 /** @typedef {import('./address.js').Address} Address */
@@ -12,11 +14,14 @@ import { parseAddress } from './address.js';
 
 /** A call uses an address that is down or unready only after this number of failures at each address that is up. */
 const FAILURES_BEFORE_DOWN_ADDRESS = 3;
+/** Only the endpoints get requests for this time, after the store has reported that it is not the primary. */
+const ENDPOINTS_ONLY_MS = 3000;
 
 /** The addresses of one store. */
 export class Directory {
   #endpoints;
   #preferred;
+  #endpointsOnlyUntil = 0;
   /**
    * The address of each member of the ring, by its id.
    * @type {Map<string, Address>}
@@ -51,7 +56,8 @@ export class Directory {
     const holders = key && this.#ring ? this.#ring.holders(key).flatMap((id) => this.#members.get(id) ?? []) : [];
     /** @param {Address} address */
     const cost = (address) => (failures.get(address) ?? 0) + (address.isUp && !address.isUnready ? 0 : FAILURES_BEFORE_DOWN_ADDRESS);
-    const candidates = [...holders, ...this.addresses].filter(({ isProven }) => isProven);
+    const usesMembers = performance.now() >= this.#endpointsOnlyUntil;
+    const candidates = [...holders, ...this.addresses].filter(({ isProven, isEndpoint }) => isProven && (usesMembers || isEndpoint));
     return candidates.reduce((best, address) => (cost(address) < cost(best) ? address : best));
   }
 
@@ -69,6 +75,11 @@ export class Directory {
    */
   avoid(address) {
     if (this.#endpoints[this.#preferred] === address) this.#preferred = (this.#preferred + 1) % this.#endpoints.length;
+  }
+
+  /** Prefers the endpoints, because they may soon lead to the next primary. */
+  noteNotPrimary() {
+    this.#endpointsOnlyUntil = performance.now() + ENDPOINTS_ONLY_MS;
   }
 
   /**

@@ -19,7 +19,7 @@ export function readResponse(response, read) {
   const error = status >= 400 ? refusal(response) : null;
   if (error) {
     if ([408, 429, 503, 507].includes(status) || error.problem === 'txn-conflict') {
-      throw new FailedAttempt(error.message, { pauseMs: requestedPauseMs(response) });
+      throw new FailedAttempt(error.message, { isNotPrimary: isNotPrimary(error), pauseMs: requestedPauseMs(response) });
     }
     if (status >= 500) throw new FailedAttempt(error.message, { isUnknown: true });
     if (error.problem !== 'key-not-found') throw error;
@@ -30,6 +30,14 @@ export function readResponse(response, read) {
     if (error instanceof AnnulusError || error instanceof FailedAttempt) throw error;
     throw new FailedAttempt(`the response is not from an Annulus member (HTTP status ${status})`, { isUnknown: true });
   }
+}
+
+/**
+ * Returns whether only another store can serve the request.
+ * @param {AnnulusError} error
+ */
+export function isNotPrimary({ problem }) {
+  return problem === 'not-primary' || problem === 'standby';
 }
 
 /**

@@ -40,14 +40,15 @@ const LONGEST_REQUESTED_PAUSE_MS = 5000;
 export class FailedAttempt extends Error {
   /**
    * @param {string} reason
-   * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, isSlow?: boolean, pauseMs?: number }} [what]
+   * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, isSlow?: boolean, isNotPrimary?: boolean, pauseMs?: number }} [what]
    */
-  constructor(reason, { isSent = true, isRejected = false, isUnknown = false, isSlow = false, pauseMs } = {}) {
+  constructor(reason, { isSent = true, isRejected = false, isUnknown = false, isSlow = false, isNotPrimary = false, pauseMs } = {}) {
     super(reason);
     this.isSent = isSent;
     this.isRejected = isRejected;
     this.isUnknown = isUnknown;
     this.isSlow = isSlow;
+    this.isNotPrimary = isNotPrimary;
     this.pauseMs = pauseMs;
   }
 }
@@ -92,6 +93,7 @@ export class RetryState {
   }
 
   /**
+   * Records a failure. Throws the final error if the request must not be sent again.
    * @param {Address} address
    * @param {FailedAttempt} failure
    */
@@ -102,6 +104,8 @@ export class RetryState {
     this.#isSent ||= failure.isSent;
     if (failure.isSlow) this.#share = SLOW_ATTEMPT_SHARE;
     if (failure.isUnknown && this.request.effect !== 'read') this.doubt ||= this.#last;
+    // The next primary can have the write, but has neither its idempotency key nor the id of its transaction.
+    if (failure.isNotPrimary && this.doubt && !this.request.waiting) throw this.#end('at this store');
   }
 
   /**

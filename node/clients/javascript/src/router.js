@@ -7,7 +7,7 @@ import { Discovery } from './discovery.js';
 import { AccessDenied } from './errors.js';
 import { Health } from './health.js';
 import { Readiness } from './readiness.js';
-import { refusal } from './responses.js';
+import { isNotPrimary, refusal } from './responses.js';
 import { FailedAttempt } from './retry.js';
 import { NoResponse, Transport } from './transport.js';
 import { link } from './waiting.js';
@@ -92,6 +92,11 @@ export class Router {
    */
   noteResult(address, key, response) {
     if (!address.isEndpoint) this.#checkDenial(address, response);
+    if (response.status === 503 && isNotPrimary(refusal(response))) {
+      this.#directory.noteNotPrimary();
+      // Behind a load balancer, open connections stay with the old store.
+      this.#transport.closeIdle();
+    }
     // Without a ring, calls leave an address after one failure anyway.
     if (this.#directory.ring && [503, 504].includes(response.status)) void this.#readiness.probe(address);
     const leader = response.headers['annulus-leader'];

@@ -68,6 +68,11 @@ export class Transport {
   /** Closes the idle connections, and from now on each connection after its request. */
   close() {
     this.#agent.maxFreeSockets = 0;
+    this.closeIdle();
+  }
+
+  /** Closes the idle connections. */
+  closeIdle() {
     for (const sockets of Object.values(this.#agent.freeSockets)) {
       for (const socket of sockets ?? []) socket.destroy();
     }

@@ -30,6 +30,8 @@ export declare class Directory {
      * @param {Address} address
      */
     avoid(address: Address): void;
+    /** Prefers the endpoints, because they may soon lead to the next primary. */
+    noteNotPrimary(): void;
     /**
      * Caches a ring. An older one is ignored, because its member lags behind. Only an endpoint can lead the client to another store.
      * @param {Ring} ring

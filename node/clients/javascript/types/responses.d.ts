@@ -1,5 +1,5 @@
 /** The meaning of a response: a result, a reason to retry, or an error. */
-import { ConditionFailed, InvalidRequest, LockHeld, LockLost } from './errors.js';
+import { AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost } from './errors.js';
 export type Response = import('./transport.js').Response;
 /**
  * Returns the result of a response. Throws `FailedAttempt` if the request must be retried, otherwise the error that it describes.
@@ -8,6 +8,11 @@ export type Response = import('./transport.js').Response;
  * @param {(response: Response) => T} read
  */
 export declare function readResponse<T>(response: Response, read: (response: Response) => T): T;
+/**
+ * Returns whether only another store can serve the request.
+ * @param {AnnulusError} error
+ */
+export declare function isNotPrimary({ problem }: AnnulusError): boolean;
 /**
  * Returns the time in `Retry-After`, or 0.
  * @param {Response} response

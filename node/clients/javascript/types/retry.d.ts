@@ -46,16 +46,18 @@ export declare class FailedAttempt extends Error {
     isRejected: boolean;
     isUnknown: boolean;
     isSlow: boolean;
+    isNotPrimary: boolean;
     pauseMs: number | undefined;
     /**
      * @param {string} reason
-     * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, isSlow?: boolean, pauseMs?: number }} [what]
+     * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, isSlow?: boolean, isNotPrimary?: boolean, pauseMs?: number }} [what]
      */
-    constructor(reason: string, { isSent, isRejected, isUnknown, isSlow, pauseMs }?: {
+    constructor(reason: string, { isSent, isRejected, isUnknown, isSlow, isNotPrimary, pauseMs }?: {
         isSent?: boolean;
         isRejected?: boolean;
         isUnknown?: boolean;
         isSlow?: boolean;
+        isNotPrimary?: boolean;
         pauseMs?: number;
     });
 }
@@ -88,6 +90,7 @@ export declare class RetryState {
     /** The time for an attempt that begins now. */
     get attemptMs(): number;
     /**
+     * Records a failure. Throws the final error if the request must not be sent again.
      * @param {Address} address
      * @param {FailedAttempt} failure
      */

@@ -85,6 +85,8 @@ export declare class Transport {
     constructor(credentials: import('./credentials.js').Credentials);
     /** Closes the idle connections, and from now on each connection after its request. */
     close(): void;
+    /** Closes the idle connections. */
+    closeIdle(): void;
     /**
      * Sends a request. Throws `NoResponse` if there is no complete response.
      * @param {import('./address.js').Address} address

@@ -33,6 +33,8 @@ CONFIRM_AFTER = 5.0
 """The preferred endpoint is checked after this many seconds without a request, because it may lead to another store by now."""
 AVOID_FOR = 2.0
 """A member that has reported a failure is tried last for this many seconds."""
+GIVEN_ONLY_FOR = 3.0
+"""Seconds for which only the given endpoints get requests, after the store has reported that it is not the primary."""
 PROBE_PAUSE = 0.5
 """Seconds between two probes of the readiness of a member."""
 FETCH_PAUSE = 1.0
@@ -73,6 +75,7 @@ class Directory:
         self._preferred = random.randrange(len(self._given))
         self._ring: Ring | None = None
         self._health: defaultdict[Endpoint, _Health] = defaultdict(_Health)
+        self._given_only_until = -math.inf
         self._is_stale = False
         self._ring_source: Endpoint | None = None
         self._fetch_at = -math.inf
@@ -81,7 +84,7 @@ class Directory:
     def candidates(self, key: bytes | None, now: float) -> list[Endpoint]:
         """Returns the addresses for a request about `key`, the best one first."""
         ring, given = self._ring, self._given_in_order()
-        if ring is None or not ring.members:
+        if ring is None or not ring.members or now < self._given_only_until:
             return given
         known = dict.fromkeys([*(ring.holders(key) if key else []), *given, *ring.members.values()])
         up = sorted((each for each in known if self._health[each].is_up), key=lambda each: self._health[each].avoided_until > now)
@@ -158,6 +161,11 @@ class Directory:
         self._health[endpoint].avoided_until = now + AVOID_FOR
         self._is_stale = self._is_stale or self._ring is not None
         self._prefer_another(endpoint)
+
+    def note_not_primary(self, now: float) -> list[Endpoint]:
+        """Records that the store is not the primary. Returns the given endpoints, which may soon lead to the next one."""
+        self._given_only_until = now + GIVEN_ONLY_FOR
+        return self._given
 
     def note_down(self, endpoint: Endpoint, now: float) -> None:
         """Records that an address has not responded, or not for this store."""

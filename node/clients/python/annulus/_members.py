@@ -23,7 +23,7 @@ from ._directory import Directory, Route
 from ._endpoint import Endpoint
 from ._errors import AnnulusError, Cancelled
 from ._http import Message, Response
-from ._responses import FailedAttempt, is_misdirected, names_other_store, read_response, refusal
+from ._responses import NOT_PRIMARY, FailedAttempt, is_misdirected, names_other_store, read_response, refusal
 from ._ring import Ring
 from ._runtime import Broken, Job, Limit, Runtime
 from ._signals import raise_if_from_handler
@@ -85,7 +85,11 @@ class Members:
         self.directory.note_response(route, key, response)
         if response.status >= 500 or response.status == 429:
             self.directory.note_busy(route.endpoint, time.monotonic())
-        if response.status in (503, 504) and self.directory.has_members():
+        if response.status == 503 and refusal(response).problem in NOT_PRIMARY:
+            # Behind a load balancer, open connections stay with the old store.
+            for endpoint in self.directory.note_not_primary(time.monotonic()):
+                self._transport.close_idle(endpoint)
+        elif response.status in (503, 504) and self.directory.has_members():
             self.probe(route.endpoint)
 
     def note_down(self, endpoint: Endpoint) -> None:

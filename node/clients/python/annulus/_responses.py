@@ -23,6 +23,8 @@ ERRORS: dict[str, type[AnnulusError]] = {
     "stale-token": LockLost,
     "idempotency-forgotten": OutcomeUnknown,
 }
+NOT_PRIMARY = ("not-primary", "standby")
+"""The problems of a store that is not the primary."""
 
 
 class FailedAttempt(Exception):
@@ -36,6 +38,7 @@ class FailedAttempt(Exception):
         rejected: bool = False,
         unknown: bool = False,
         late: bool = False,
+        not_primary: bool = False,
         pause: float | None = None,
     ) -> None:
         super().__init__(reason)
@@ -46,6 +49,8 @@ class FailedAttempt(Exception):
         """Whether the store may have applied the request."""
         self.late = late
         """Whether the attempt has used all its time."""
+        self.not_primary = not_primary
+        """Whether only another store can serve the request."""
         self.pause = pause
         """Seconds to wait before the next attempt. With `None`, another address is tried at once."""
 
@@ -56,7 +61,7 @@ def read_response(response: Response, read: Reader[T]) -> T:
     if status >= 400:
         error = refusal(response)
         if status in (408, 429, 503, 507) or error.problem == "txn-conflict":
-            raise FailedAttempt(str(error), pause=response.number("retry-after") or 0)
+            raise FailedAttempt(str(error), not_primary=error.problem in NOT_PRIMARY, pause=response.number("retry-after") or 0)
         if status >= 500:
             raise FailedAttempt(str(error), unknown=True)
         if error.problem != "key-not-found":

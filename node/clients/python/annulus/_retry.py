@@ -134,6 +134,9 @@ class Retry:
         self._was_sent = self._was_sent or failure.sent
         if failure.unknown and self._request.effect is not Effect.READ:
             self._doubt = self._doubt or self._last
+        # The next primary can have the write, but has neither its idempotency key nor the id of its transaction.
+        if failure.not_primary and self._doubt and not self._request.waiting:
+            raise OutcomeUnknown(f"the outcome is unknown: {self._doubt}; last attempt: {self._last}")
         has_untried = any(each not in self._round for each in self._directory.candidates(self._request.key, now))
         pause = 0.0 if failure.pause is None and has_untried else self._end_round(failure.pause or 0)
         self.check_time(now + pause)
