@@ -126,6 +126,13 @@ func TestResultsThatTheStoreHasNotKeptAreAnError(t *testing.T) {
 	}
 }
 
+func TestALostWriteIsNotRepeatedAtTheNextPrimary(t *testing.T) {
+	fake := newEndpoint(t, disconnects, reports(http.StatusServiceUnavailable, "not-primary"), stored())
+	if _, err := clientOf(t, 30*time.Second, fake).Put(context.Background(), "key", nil); !errors.Is(err, ErrOutcomeUnknown) {
+		t.Errorf("a write that was lost: %v", err)
+	}
+}
+
 func TestACancelledWriteIsUnknownOnlyIfItWasSent(t *testing.T) {
 	reached := make(chan struct{})
 	fake := newEndpoint(t, func(w http.ResponseWriter, r *http.Request) {

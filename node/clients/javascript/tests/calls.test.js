@@ -80,6 +80,11 @@ test('the outcome is unknown if an earlier attempt was lost', async (t) => {
   await assert.rejects(store.put('a', '1'), OutcomeUnknown);
 });
 
+test('a lost write is not repeated at the next primary', async (t) => {
+  const store = new Client((await Fake.start(t, LOST, problem(503, 'not-primary'), ok())).endpoint);
+  await assert.rejects(store.put('a', '1'), OutcomeUnknown);
+});
+
 test('a lost read is never an unknown outcome', async (t) => {
   const store = new Client((await Fake.start(t, LOST)).endpoint, { timeoutMs: 300 });
   await assert.rejects(store.get('a'), Unavailable);

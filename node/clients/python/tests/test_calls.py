@@ -99,6 +99,10 @@ class Errors(unittest.TestCase):
         with Fake(LOST, NO_LEADER) as fake, Client(fake.endpoint, timeout=0.3) as store, self.assertRaises(OutcomeUnknown):
             store.put("a", "1")
 
+    def test_a_lost_write_is_not_repeated_at_the_next_primary(self) -> None:
+        with Fake(LOST, problem(503, "not-primary"), ok()) as fake, Client(fake.endpoint) as store, self.assertRaises(OutcomeUnknown):
+            store.put("a", "1")
+
     def test_a_lost_read_is_never_an_unknown_outcome(self) -> None:
         with Fake(LOST) as fake, Client(fake.endpoint, timeout=0.3) as store, self.assertRaises(Unavailable):
             store.get("a")
