@@ -666,6 +666,11 @@ impl RetryState {
             StatusCode::OK | StatusCode::NO_CONTENT => Ok(reply),
             StatusCode::CONFLICT => Err(Error::Conflict(Box::new(reply.problem()))),
             status if status.is_client_error() => Err(Error::Refused(Box::new(reply.problem()))),
+            StatusCode::INSUFFICIENT_STORAGE if safety == Safety::Read => Err(Error::Unavailable {
+                reason: reply.problem().to_string(),
+                overloaded: true,
+                attempts: self.attempts,
+            }),
             _ if safety == Safety::Read => Err(Error::UnexpectedAnswer { reason: reply.problem().to_string() }),
             _ => Err(Error::OutcomeUnknown { reason: reply.problem().to_string() }),
         }

@@ -38,6 +38,9 @@ pub struct Moment {
     #[serde(default)]
     pub time_ms: u64,
     pub partitions: Vec<Partition>,
+    /// Whether clients need credentials. It is false if the member's release does not report this.
+    #[serde(default)]
+    pub is_authenticated: bool,
 }
 
 impl Moment {
@@ -58,6 +61,7 @@ impl Moment {
             cluster: cluster.0,
             time_ms: body.time_ms.unwrap_or_default(),
             partitions: partitions.into_iter().map(partition).collect(),
+            is_authenticated: body.is_authenticated.unwrap_or_default(),
         })
     }
 }

@@ -33,6 +33,7 @@ pub struct Dev {
     tls: bool,
     restarts_members: bool,
     file: Option<PathBuf>,
+    environment: Vec<(&'static str, &'static str)>,
     client_port: u16,
     folder: TempDir,
     _turn: Turn,
@@ -80,6 +81,7 @@ impl Dev {
             tls: false,
             restarts_members: true,
             file: None,
+            environment: Vec::new(),
             client_port,
             folder,
             _turn: turn,
@@ -105,6 +107,11 @@ impl Dev {
     /// Sets `--no-restart` for the next start.
     pub fn set_no_restart(&mut self) {
         self.restarts_members = false;
+    }
+
+    /// Sets variables for the next start. The members inherit them.
+    pub fn set_environment(&mut self, environment: &[(&'static str, &'static str)]) {
+        self.environment = environment.to_vec();
     }
 
     /// Sets `--client-port` for the next start. With `None`, all ports of the store are new.
@@ -165,6 +172,7 @@ impl Dev {
             .args(zones)
             .args(self.tls.then_some("--tls"))
             .args((!self.restarts_members).then_some("--no-restart"))
+            .envs(self.environment.iter().copied())
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("clone the file handle"))
             .stderr(output)

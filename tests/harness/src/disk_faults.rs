@@ -28,6 +28,14 @@ pub fn flip_bits_in_use(path: &Path, count: usize) -> usize {
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
+    /// Whether this process has the permission to mount.
+    pub fn can_mount() -> bool {
+        let folder = tempfile::tempdir().expect("create a temporary directory");
+        let succeeds = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
+        succeeds(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(folder.path()))
+            && succeeds(Command::new("umount").arg(folder.path()))
+    }
+
     /// Moves the content of a folder to a new file system at the same path.
     pub fn replace(folder: &Path, mebibytes: u32) -> Self {
         let (old, size) = (folder.with_extension("old"), format!("size={mebibytes}m"));

@@ -21,7 +21,13 @@ pub(crate) type Content = BTreeMap<Bytes, (u64, Bytes, bool)>;
 
 /// Starts a store and waits until it is ready.
 pub(crate) async fn store(members: u32, partitions: u32) -> Dev {
+    store_with(members, partitions, &[]).await
+}
+
+/// Like [`store`], with variables for the members.
+pub(crate) async fn store_with(members: u32, partitions: u32, environment: &[(&'static str, &'static str)]) -> Dev {
     let (mut dev, copies) = (Dev::new().await, members.min(3));
+    dev.set_environment(environment);
     dev.set_file(&format!(
         "apiVersion: annulus.dev/v1alpha1\nkind: StorageCluster\nmetadata: {{name: demo}}\n\
          spec: {{replicas: {members}, replicationFactor: {copies}, partitions: {partitions}}}\n"

@@ -1,6 +1,5 @@
 //! A member whose disk keyspaces fill gives a large partition to another member.
 
-use std::process::Command;
 use std::time::Duration;
 
 use annulus_core::id::PartitionId;
@@ -14,13 +13,6 @@ use super::scene::{WAIT_LIMIT, json_of, put, shell};
 /// Time for the wait of the balancer, and for the moves.
 const BALANCE_LIMIT: Duration = Duration::from_secs(150);
 
-fn can_mount() -> bool {
-    let folder = tempfile::tempdir().unwrap();
-    let succeeds = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-    succeeds(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(folder.path()))
-        && succeeds(Command::new("umount").arg(folder.path()))
-}
-
 async fn holders(store: &Store, partition: PartitionId) -> Vec<usize> {
     let ring = until("a member has the ring", WAIT_LIMIT, async || store.ring(0).await).await;
     ring.assignments()[partition.0 as usize].replicas.iter().map(|id| store.index_of(&id.to_string())).collect()
@@ -28,7 +20,7 @@ async fn holders(store: &Store, partition: PartitionId) -> Vec<usize> {
 
 #[tokio::test]
 async fn a_keyspace_leaves_a_full_disk_once() {
-    if !can_mount() {
+    if !SmallDisk::can_mount() {
         return skip("the balance of disks, because it needs the permission to mount");
     }
     let mut store = Store::with_partitions(4, 8).await;

@@ -1,14 +1,14 @@
-//! Faults of the archive stop a standby at its last complete point.
+//! Faults of the archive, and of the standby.
 
 use std::fs;
 use std::time::Duration;
 
-use annulus_harness::Etcd;
+use annulus_harness::{Dev, Etcd, Http, SmallDisk, skip, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::scene::{Archive, BUCKET, FOLDER, stale_content, until_followed};
-use crate::backups::scene::{client, content, fill, store};
+use super::scene::{Archive, BUCKET, FOLDER, rejection, stale_content, until_followed};
+use crate::backups::scene::{WAIT_LIMIT, client, content, fill, store};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_mark_leaves_no_part_of_its_point() {
@@ -106,4 +106,91 @@ async fn a_wrong_key_or_a_foreign_store_changes_nothing() {
     let id = client(&primary).ring().await.unwrap().cluster;
     let _follower = archive.follower(&standby, &format!("--store {id}"));
     until_followed(&primary, &standby).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_stops_the_standby_at_its_last_point() {
+    if !SmallDisk::can_mount() {
+        return skip("the full disk of a standby, because it needs the permission to mount");
+    }
+    let (archive, primary, mut standby) = (Archive::new(FOLDER), store(1, 2).await, store(1, 2).await);
+    let data = standby.members().remove(0).data;
+    standby.interrupt(WAIT_LIMIT).await;
+    let disk = SmallDisk::replace(&data, 256);
+    standby.start();
+    standby.until_ready().await;
+    let keys = client(&primary);
+    fill(&keys, 40, 10).await;
+    Etcd::at(&primary.address(0)).put("row", "").await.unwrap();
+    archive.check(&primary, "backup create", "", 0, "uploaded");
+    let follower = archive.follower(&standby, "");
+    until_followed(&primary, &standby).await;
+
+    // Only a part of the next point fits.
+    let before = content(&primary).await;
+    fs::write(data.join("spare"), vec![0; 24 << 20]).unwrap();
+    disk.set_full(true);
+    fs::remove_file(data.join("spare")).unwrap();
+    fill(&keys, 200, 200_000).await;
+    archive.check(&primary, "backup create", "", 0, "uploaded");
+    follower.until_ended(4, "a disk of the standby is full").await;
+    assert_eq!(stale_content(&standby).await, before);
+    archive.check(&standby, "standby follow", "", 4, "a disk of the standby is full");
+    assert_eq!(stale_content(&standby).await, before);
+
+    archive.check(&standby, "standby promote", "--separate --yes", 0, "a separate primary");
+    assert_eq!(content(&standby).await, before);
+    disk.set_full(false);
+    let (follower, _) = archive.discarding_follower(&standby);
+    follower.until_logged("following the archive").await;
+    until_followed(&primary, &standby).await;
+}
+
+/// Starts five members that are not restarted, so that three of them can have all replicas of a partition.
+async fn store_for_recovery() -> Dev {
+    let mut dev = Dev::new().await;
+    dev.set_members(5);
+    dev.set_no_restart();
+    dev.start();
+    dev.until_ready().await;
+    dev
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_standby_copies_the_archive_again() {
+    let (archive, primary, standby) = (Archive::new(FOLDER), store(1, 2).await, store_for_recovery().await);
+    let keys = client(&primary);
+    fill(&keys, 90, 10).await;
+    Etcd::at(&primary.address(0)).put("row", "").await.unwrap();
+    let (_archiver, follower) = (archive.archiver(&primary, "--interval 1s"), archive.follower(&standby, ""));
+    until_followed(&primary, &standby).await;
+    drop(follower);
+
+    let (ring, members) = (client(&standby).ring().await.unwrap(), standby.members());
+    let lost = |at: usize| ring.assignments()[at].replicas.iter().map(|id| ring.member(*id).unwrap().name.clone());
+    // The first member must remain, and so must the first partition, from which the follower reads the point.
+    let is_suitable = |at: &usize| lost(*at).all(|it| it != "node-1") && lost(0).any(|it| lost(*at).all(|of| of != it));
+    let partition =
+        content(&primary).await.keys().map(|key| ring.partition_of(key).0 as usize).find(is_suitable).unwrap();
+    let lost: Vec<_> = lost(partition).collect();
+    for (index, _) in members.iter().enumerate().filter(|(_, member)| lost.contains(&member.name)) {
+        standby.kill(index);
+    }
+    standby.shell().check(&format!("members recover --give-up {}", lost.join(",")), 0, "ALL KEYS");
+
+    let is_lost = |key: &String| ring.partition_of(key.as_bytes()).0 as usize == partition;
+    let key = (0..100_000).map(|number| format!("stray-{number}")).find(is_lost).unwrap();
+    until("the lost partition accepts a write", WAIT_LIMIT, async || {
+        (Http::default().put(&standby.address(0), &key, "").await.ok()?.status < 300).then_some(())
+    })
+    .await;
+    archive.check(&standby, "standby promote", "--yes", 1, "has no complete point");
+
+    let follower = archive.follower(&standby, "");
+    follower.until_logged("following the archive").await;
+    keys.put("later", "").await.unwrap();
+    until_followed(&primary, &standby).await;
+    assert_eq!(rejection(&standby).await, "standby");
+    archive.check(&standby, "standby promote", "--yes", 0, "is the primary");
+    assert_eq!(content(&standby).await, content(&primary).await);
 }

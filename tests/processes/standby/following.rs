@@ -55,6 +55,12 @@ async fn a_standby_follows_across_gaps_and_restarts() {
     let role = status(&standby).await["role"].take();
     assert_eq!((&role["name"], &role["primary"]), (&json!("standby"), &status(&primary).await["cluster"]));
     assert!(role["lag_seconds"].as_f64().unwrap() < 60.0, "{role}");
+    let metrics = async |dev: &Dev| Http::default().get(&dev.address(0), "/metrics").await.unwrap().text();
+    let (of_primary, of_standby) = (metrics(&primary).await, metrics(&standby).await);
+    assert!(of_primary.contains("annulus_role{role=\"primary\"} 1") && !of_primary.contains("annulus_standby_"));
+    assert!(of_standby.contains("annulus_role{role=\"standby\"} 1"), "{of_standby}");
+    let lag = of_standby.lines().find_map(|line| line.strip_prefix("annulus_standby_lag_seconds ")).unwrap();
+    assert!(lag.parse::<f64>().unwrap() < 60.0, "{lag}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,6 +185,8 @@ async fn a_delayed_standby_can_become_a_separate_copy() {
     let text = archive.check(&standby, "standby promote", "--separate --yes", 0, "--latest applies it first");
     assert!(text.contains(point.as_str().unwrap()), "{text}");
     assert_eq!(content(&standby).await, before);
+    archive.check(&standby, "standby promote", "--separate --yes --result-file result", 0, "promoted earlier");
+    assert_eq!(archive.result()["time"], point);
     follower.until_ended(0, "was promoted").await;
 
     drop(archiver);

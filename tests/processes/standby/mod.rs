@@ -4,5 +4,7 @@ mod bank;
 mod faults;
 mod following;
 mod manual;
+mod policies;
 mod scene;
 mod switchovers;
+mod unattended;

@@ -66,6 +66,11 @@ impl Archive {
         self.check(standby, "standby promote", "--planned --yes", 0, "no write is lost");
     }
 
+    /// Returns the result that a command has written with `--result-file result`.
+    pub(super) fn result(&self) -> Value {
+        serde_json::from_str(&read_to_string(self.storage.folder.path().join("result")).unwrap()).unwrap()
+    }
+
     /// Waits until the archive in the folder has a complete mark of this size.
     pub(super) async fn until_mark_has(&self, bytes: u64) -> PathBuf {
         let marks = self.storage.folder.path().join("archive/marks");

@@ -63,6 +63,9 @@ pub(crate) struct Promote {
     /// Fail unless the primary has handed over
     #[arg(long, conflicts_with = "separate")]
     pub(crate) planned: bool,
+    /// Wait without a limit until the primary has handed over, and retry after temporary errors. A follower must run meanwhile
+    #[arg(long, requires_all = ["planned", "yes"])]
+    pub(crate) wait: bool,
     /// First apply all points of the archive, also those that a delay holds back
     #[arg(long)]
     pub(crate) latest: bool,

@@ -64,6 +64,7 @@ pub(super) fn text(event: Event<'_>) -> String {
         Event::Comparing { backup, cause, is_empty } => comparison_text(backup, cause, is_empty),
         Event::Following { time_ms } => format!("the standby has the point of {}; following the archive", format_time(time_ms)),
         Event::FollowFailed(error) => format!("the standby keeps its last point; retrying: {}", failure(error)),
+        Event::AwaitingHandOver => "waiting until the standby has a point, and its primary has handed over".to_owned(),
         Event::Closed => "the store has stopped its writes; if this command stops, repeat it, or add --cancel".to_owned(),
         Event::NoArchiver => "no archiver has written the last point, so this command writes a full backup".to_owned(),
         Event::RoleChanged { role, promotion } => role_text(role, promotion),

@@ -19,12 +19,14 @@ pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
         Repository(error) => repository_failure(error),
         OtherStore { .. } | SeveralStores(_) | OtherPrimary(_) | OtherArchive(_) => Failure::Usage(error.to_string()),
         InvalidPartitions | StoreTooOld | KeyspaceReplaced => Failure::Refused(error.to_string()),
+        StandbyFull => Failure::Unavailable(error.to_string()).see("disk-full"),
         NoStandbys
         | UnknownStore(_)
         | TooManyKeyspaces
         | ForeignStore { .. }
         | HasOwnWrites { .. }
         | CopyInArchive(_)
+        | MoreOpen
         | NotStandby(_)
         | NotPrimary(_)
         | FirstCopyUnfinished

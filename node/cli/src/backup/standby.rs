@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use annulus_api::route::Route;
 use annulus_backup::{Error, Repository, format_time};
 use annulus_backup_coordinator::Writer;
-use annulus_backup_coordinator::standby::{Follower, HandOver, Options, Plan, Promoter, Wish};
+use annulus_backup_coordinator::standby::{Follower, HandOver, Options, Plan, Promoted, Promoter, Wish};
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::span;
@@ -26,6 +26,9 @@ const BEHIND_AFTER: Duration = Duration::from_secs(120);
 /// Time for which a follower waits for the repository, because it may start together with the archiver.
 const REPOSITORY_WAIT: Duration = Duration::from_secs(30);
 const REPOSITORY_POLL: Duration = Duration::from_millis(100);
+/// Delay after a temporary error of a promotion that waits.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const LOG_RETRY_EVERY: Duration = Duration::from_secs(30);
 const HEALTH: &str = Route::Health.path();
 const READY: &str = Route::Ready.path();
 const UNCHANGED: &str = "Nothing was changed.";
@@ -34,6 +37,9 @@ const UNCHANGED: &str = "Nothing was changed.";
 pub(crate) async fn run(command: StandbyCommand) -> Result<(), Failure> {
     match &command {
         StandbyCommand::Follow(arguments) => finish(&arguments.storage, follow(arguments)).await,
+        StandbyCommand::Promote(arguments) if arguments.wait => {
+            finish(&arguments.storage, promote_after_hand_over(arguments)).await
+        }
         StandbyCommand::Promote(arguments) => finish(&arguments.storage, promote(arguments)).await,
         StandbyCommand::HandOver(arguments) => finish(&arguments.storage, hand_over(arguments)).await,
     }
@@ -108,17 +114,55 @@ async fn promote(arguments: &args::Promote) -> Result<Report, Failure> {
     };
     let wish = Wish { is_separate: separate, is_latest: latest, needs_hand_over: planned };
     let mut promoter = Promoter::new(&store, repository.as_ref(), wish, &Stderr).await.map_err(failure)?;
-    let Some(plan) = promoter.plan().await.map_err(failure)? else {
-        let lines = vec!["the store was promoted earlier, and is a primary; nothing was changed".to_owned()];
-        return Ok(Report { json: json!({"promoted": false}), lines });
-    };
+    let Some(plan) = promoter.plan().await.map_err(failure)? else { return promoted_earlier(&promoter).await };
     eprintln!("annulus: {}", plan_text(&plan, separate));
     ask("Promote the standby?", yes)?;
-    let promoted = promoter.run(&plan).await.map_err(failure)?;
-    let (time, kind) = (format_time(promoted.time_ms), if separate { "a separate primary" } else { "the primary" });
+    Ok(promotion_report(promoter.run(&plan).await.map_err(failure)?, separate))
+}
+
+/// Waits for the repository and for the hand-over. It starts again after each temporary error.
+async fn promote_after_hand_over(arguments: &args::Promote) -> Result<Report, Failure> {
+    let location = open::location(&arguments.storage)?;
+    let attempt = async || {
+        let repository = Repository::open(&location).await.map_err(|error| match error {
+            Error::NoRepository { url } => Failure::Unavailable(format!("{url} has no backups yet")),
+            error => repository_failure(error),
+        })?;
+        let (store, wish) = (open::store(&arguments.store).await?, Wish { needs_hand_over: true, ..Wish::default() });
+        let mut promoter = Promoter::new(&store, Some(&repository), wish, &Stderr).await.map_err(failure)?;
+        let announce = |plan: &Plan| eprintln!("annulus: {}", plan_text(plan, false));
+        match promoter.run_after_hand_over(announce).await.map_err(failure)? {
+            Some(promoted) => Ok(promotion_report(promoted, false)),
+            None => promoted_earlier(&promoter).await,
+        }
+    };
+    let mut logged_at: Option<Instant> = None;
+    loop {
+        match attempt().await {
+            Err(Failure::Unavailable(error) | Failure::OutcomeUnknown(error)) => {
+                if logged_at.is_none_or(|at| at.elapsed() > LOG_RETRY_EVERY) {
+                    eprintln!("annulus: the promotion still waits; retrying: {error}");
+                    logged_at = Some(Instant::now());
+                }
+            }
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn promoted_earlier(promoter: &Promoter<'_>) -> Result<Report, Failure> {
+    let earlier = promoter.earlier().await.map_err(failure)?;
+    let (time, version) = (earlier.map(|it| format_time(it.time_ms)), earlier.map(|it| it.version));
+    let json = json!({"promoted": false, "time": time, "version": version, "planned": earlier.map(|it| it.is_planned)});
+    Ok(Report { json, lines: vec!["the store was promoted earlier, and is a primary; nothing was changed".to_owned()] })
+}
+
+fn promotion_report(promoted: Promoted, is_separate: bool) -> Report {
+    let (time, kind) = (format_time(promoted.time_ms), if is_separate { "a separate primary" } else { "the primary" });
     let line = format!("the store is {kind}, with the state of {time}; new versions are above {}", promoted.version);
     let json = json!({"promoted": true, "time": time, "version": promoted.version, "planned": promoted.is_planned});
-    Ok(Report { json, lines: vec![line] })
+    Report { json, lines: vec![line] }
 }
 
 fn plan_text(plan: &Plan, is_separate: bool) -> String {

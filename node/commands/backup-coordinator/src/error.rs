@@ -79,6 +79,16 @@ pub enum Error {
         "the store is a separate copy, and this is the archive of {0}; give the copy its own URL. Nothing was archived."
     )]
     CopyInArchive(String),
+    #[error(
+        "the primary requires authentication, and this store is open to all clients; run `annulus security set --clients \
+         Authenticated` here, or set spec.security.clients to Authenticated on Kubernetes. The store keeps its role and its data."
+    )]
+    MoreOpen,
+    #[error(
+        "a disk of the standby is full; enlarge its volumes, or add members. `annulus status` lists the disks. The standby keeps \
+         its last point."
+    )]
+    StandbyFull,
 }
 
 impl Error {

@@ -69,6 +69,8 @@ pub enum Event<'a> {
     Following { time_ms: u64 },
     /// A point was not applied. The follower tries again.
     FollowFailed(Error),
+    /// A promotion waits until the store has a point, and its primary has handed over.
+    AwaitingHandOver,
     /// All partitions of the primary have stopped their writes.
     Closed,
     /// No archiver has written the last point, so a full backup follows.

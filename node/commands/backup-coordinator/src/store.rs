@@ -85,5 +85,6 @@ pub(crate) fn describe(moment: &Moment) -> annulus_backup::Moment {
         keyspaces: partition.keyspaces,
     });
     let (store, id) = (moment.cluster.to_string(), moment.id.to_string());
-    annulus_backup::Moment { store, id, time_ms: moment.time_ms, partitions: partitions.collect() }
+    let &Moment { time_ms, is_authenticated, .. } = moment;
+    annulus_backup::Moment { store, id, time_ms, partitions: partitions.collect(), is_authenticated }
 }

@@ -49,6 +49,9 @@ pub struct Moment {
     /// Only on the admin port: the clock, the version of the mark, the size, and the admin address of the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Vec<MomentPartition>>,
+    /// Only on the admin port: whether the store has `clients: Authenticated`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_authenticated: Option<bool>,
 }
 
 impl Moment {
@@ -64,6 +67,7 @@ impl Moment {
             cluster: None,
             time_ms: None,
             partitions: None,
+            is_authenticated: None,
         }
     }
 }

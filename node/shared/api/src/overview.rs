@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Id;
 use crate::check::Integrity;
+use crate::role::LocalRole;
 
 /// The state of all members. It can be a second old.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -73,6 +74,9 @@ pub struct MemberReport {
     pub integrity: Option<Integrity>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackup>,
+    /// Omitted if the member has no partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<LocalRole>,
     /// Time of the report by the member's clock, in milliseconds since 1970.
     pub time_ms: u64,
     pub requests: u64,

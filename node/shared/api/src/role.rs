@@ -51,6 +51,21 @@ pub struct RoleState {
     pub closed_by: u64,
     /// Admin address of each partition's leader.
     pub leaders: Vec<String>,
+    /// Whether the store has `clients: Authenticated`.
+    pub is_authenticated: bool,
+}
+
+/// The role in the replicas of one member. It is outdated if they are behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct LocalRole {
+    pub name: Role,
+    /// The store whose point a standby has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary: Option<Id<ClusterId>>,
+    /// Time of that point, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub point_ms: Option<u64>,
 }
 
 /// A point of the primary's archive.

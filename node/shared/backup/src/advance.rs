@@ -143,6 +143,11 @@ impl Advance {
         self.moment.partitions.len()
     }
 
+    /// Whether the primary required authentication at the new point.
+    pub fn is_authenticated(&self) -> bool {
+        self.moment.is_authenticated
+    }
+
     /// Returns the number of marks.
     pub fn marks(&self) -> usize {
         self.marks.len()

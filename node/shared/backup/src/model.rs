@@ -14,6 +14,9 @@ pub struct Moment {
     /// Unix time, which can be wrong.
     pub time_ms: u64,
     pub partitions: Vec<PartitionState>,
+    /// Whether the store had `clients: Authenticated`. Older releases don't record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_authenticated: bool,
 }
 
 impl Moment {

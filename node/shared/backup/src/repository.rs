@@ -199,7 +199,7 @@ impl Repository {
         Ok(self.read_started(&started.name).await?.is_some_and(|stored| stored.id == started.id))
     }
 
-    async fn read_description<T: DeserializeOwned>(&self, name: String) -> Result<Option<T>, Error> {
+    pub(crate) async fn read_description<T: DeserializeOwned>(&self, name: String) -> Result<Option<T>, Error> {
         let Some(mut reader) = self.reader(name, DESCRIPTION_READ_BYTES).await? else { return Ok(None) };
         let description = reader.next_json().await?;
         reader.expect_end().map(|()| Some(description))

@@ -169,6 +169,20 @@ impl Tail {
         Ok(self.keep(advance).moment)
     }
 
+    /// Returns the moment of a store's newest complete backup.
+    pub fn newest_backup(&self, store: &str) -> Option<&Moment> {
+        self.backups.iter().map(|backup| &backup.moment).filter(|it| it.store == store).max_by_key(|it| it.order())
+    }
+
+    /// Returns the moment of a point, unless the archive has lost it.
+    pub async fn moment_at(&self, position: &Position) -> Result<Option<Moment>, Error> {
+        if position.chain.is_empty() {
+            let mut moments = self.backups.iter().map(|backup| &backup.moment);
+            return Ok(moments.find(|it| it.store == position.store && it.time_ms == position.time_ms).cloned());
+        }
+        self.moment_of(position, self.marks_from(position).await?.get(&position.number)).await
+    }
+
     /// Like [`Self::newest`], but it only continues from the previous result.
     pub async fn newest_after_last(&mut self, store: &str) -> Result<Moment, Error> {
         self.refresh().await?;

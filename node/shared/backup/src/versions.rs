@@ -52,6 +52,14 @@ impl Repository {
         let description = serde_json::json!({"name": name, "time_ms": time_ms});
         self.storage.put_if_absent(&codec.name, codec.encode_json(&description).into()).await
     }
+
+    /// Returns the Unix time of the point from which a store has started at this version, if that was recorded.
+    pub async fn recorded_point_ms(&self, version: u64) -> Result<Option<u64>, Error> {
+        let objects = self.storage.list_starting(RESTORES, &format!("{version}-")).await?;
+        let Some(object) = objects.into_iter().next() else { return Ok(None) };
+        let description = self.read_description::<serde_json::Value>(object.name).await?;
+        Ok(description.and_then(|it| it["time_ms"].as_u64()))
+    }
 }
 
 /// Returns a version that a store has not reached by `now_ms`, if it had `version` at `time_ms`.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use annulus_api::role::{Role, RoleState, StandbyPoint, Step};
-use annulus_backup::{Advance, Cause, Position, Repository, RoleEvent, RoleLog, Tail, Wanted};
+use annulus_backup::{Advance, Cause, Moment, Position, Promotion, Repository, RoleEvent, RoleLog, Tail, Wanted};
 use annulus_client::admin::Admin;
 use tokio::time::{Instant, sleep};
 
@@ -129,22 +129,26 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Returns the version of the store's latest promotion, if the log has it.
-    fn own_promotion(&self, state: &RoleState) -> Option<u64> {
+    /// Returns the store's latest promotion, if the log has it.
+    pub(super) fn own_promotion(&self, state: &RoleState) -> Option<&Promotion> {
         let (own, version) = (state.cluster.0.to_string(), state.promoted_version);
-        self.log.promotions().any(|(_, it)| it.successor == own && it.version == version).then_some(version)
+        self.log.promotions().map(|(_, it)| it).find(|it| it.successor == own && it.version == version)
     }
 
-    /// Also finishes a promotion whose command has stopped.
-    async fn is_promoted(&self, state: &RoleState, was_standby: bool) -> Result<bool, Error> {
-        let is_promoted = match state.role {
+    /// Whether the store was promoted, or the log has its unfinished promotion. Any other primary can still become a standby.
+    pub(super) fn has_promotion(&self, state: &RoleState, was_standby: bool) -> bool {
+        match state.role {
             Role::Primary => {
                 was_standby || self.own_promotion(state).is_some() && role::replacement(&self.log, state).is_none()
             }
             Role::HandingOver => was_standby,
             _ => unfinished(&self.log, state).is_some(),
-        };
-        if !is_promoted {
+        }
+    }
+
+    /// Also finishes a promotion whose command has stopped.
+    async fn is_promoted(&self, state: &RoleState, was_standby: bool) -> Result<bool, Error> {
+        if !self.has_promotion(state, was_standby) {
             return Ok(false);
         }
         loop {
@@ -178,6 +182,9 @@ impl<'a> Follower<'a> {
             Err(error) => Err(error),
         };
         let Err(error) = result else { return result };
+        if matches!(&error, Error::Store(error) if error.is_disk_full()) {
+            return Err(Error::StandbyFull);
+        }
         match error.conflict() {
             Some("interrupted") => return Ok(Progress::Busy),
             Some("mismatch") if cause != Some(Cause::Mismatch) => {
@@ -213,7 +220,7 @@ impl<'a> Follower<'a> {
         let leaves_chain =
             !has_chain || cause.is_some() || self.options.is_for_promotion || has_chain_ended || is_handed_over;
         // A former primary must not return to the time before its own promotion.
-        let outdated_version = self.own_promotion(state).unwrap_or_default();
+        let outdated_version = self.own_promotion(state).map_or(0, |promotion| promotion.version);
         let wanted = Wanted { store: &store, after: after.as_ref(), outdated_version, until_ms, leaves_chain };
         Ok(match cause {
             Some(cause) => self.tail.full(wanted, cause).await?,
@@ -233,6 +240,26 @@ impl<'a> Follower<'a> {
     pub(super) async fn has_store(&mut self, store: &str) -> Result<bool, Error> {
         self.tail.refresh().await?;
         Ok(self.tail.stores(&self.log).contains_key(store))
+    }
+
+    /// Fails if the standby is open, and its primary required authentication at the standby's point. With `includes_newest`, it
+    /// also fails if the primary does at the newest point. Damaged objects don't prevent a promotion.
+    pub(super) async fn check_not_more_open(&mut self, state: &RoleState, includes_newest: bool) -> Result<(), Error> {
+        let Some(point) = state.point.as_ref().filter(|_| !state.is_authenticated).map(position) else { return Ok(()) };
+        let check = |moment: Result<Option<Moment>, annulus_backup::Error>| match moment {
+            Ok(Some(moment)) if moment.is_authenticated => Err(Error::MoreOpen),
+            Err(error) if error.is_temporary() => Err(error.into()),
+            _ => Ok(()),
+        };
+        check(self.tail.refresh().await.map(|()| None))?;
+        check(self.tail.moment_at(&point).await)?;
+        if !includes_newest {
+            return Ok(());
+        }
+        check(match self.tail.newest(&point.store).await {
+            Err(error) if !error.is_temporary() => Ok(self.tail.newest_backup(&point.store).cloned()),
+            newest => newest.map(Some),
+        })
     }
 
     /// Returns the id of the store to follow: that of the standby's point, or its successor.
@@ -294,6 +321,9 @@ impl<'a> Follower<'a> {
         }
         if state.role != planned.role || state.promoted_version != planned.promoted_version {
             return Ok(Progress::Busy);
+        }
+        if advance.is_some_and(Advance::is_authenticated) && !state.is_authenticated {
+            return Err(Error::MoreOpen);
         }
         let mut run = Run::claim(self.admin, &state).await?;
         self.own_run = run.number;

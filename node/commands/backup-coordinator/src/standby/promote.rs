@@ -18,6 +18,8 @@ use crate::store::Store;
 const VERSION_GAP: u64 = 1 << 32;
 /// Delay while the follower is applying a point.
 const BUSY_DELAY: Duration = Duration::from_millis(50);
+/// Interval at which a waiting promotion reads the log. It adds to the time of a switchover.
+const LOG_POLL: Duration = Duration::from_millis(250);
 /// Number of attempts that other commands may interrupt.
 const ATTEMPTS: usize = 10;
 
@@ -111,6 +113,10 @@ impl<'a> Promoter<'a> {
         if !self.wish.is_separate && !follower.has_store(&plan.primary).await? {
             return Err(Error::OtherArchive(plan.primary));
         }
+        match follower.check_not_more_open(&state, true).await {
+            Err(Error::Repository(_)) if self.wish.is_separate => {}
+            checked => checked?,
+        }
         let newest_ms = async {
             let Some(_) = follower.find(&state, None).await? else { return Ok(None) };
             Ok::<_, Error>(Some(repository.resolve_in(Some(&plan.primary), &Target::Latest).await?.time_ms))
@@ -121,6 +127,55 @@ impl<'a> Promoter<'a> {
             (newest_ms, false) => plan.newest_ms = newest_ms.ok().flatten(),
         }
         Ok(Some(plan))
+    }
+
+    /// Waits until the store has a point and its primary has handed over, and then promotes it. `announce` gets each plan before it
+    /// runs. Returns `None` if another command has promoted the store.
+    pub async fn run_after_hand_over(&mut self, announce: impl Fn(&Plan)) -> Result<Option<Promoted>, Error> {
+        let (mut was_standby, mut is_reported) = (false, false);
+        loop {
+            let attempt = async {
+                let state = role::read(&self.store.admin, true).await?;
+                was_standby |= state.point.is_some();
+                self.check_hand_over(&state, was_standby).await?;
+                let Some(plan) = self.plan().await? else { return Ok(None) };
+                announce(&plan);
+                is_reported = false;
+                self.run(&plan).await.map(Some)
+            };
+            match attempt.await {
+                // A cancellation causes the first two errors. The follower ends the others.
+                Err(Error::NoHandOver | Error::LogChanged | Error::FirstCopyUnfinished | Error::NotStandby(_)) => {}
+                Err(error) if error.conflict() == Some("interrupted") => {}
+                result => return result,
+            }
+            if !std::mem::replace(&mut is_reported, true) {
+                self.observer.notify(Event::AwaitingHandOver);
+            }
+            sleep(LOG_POLL).await;
+        }
+    }
+
+    /// Fails unless the log has the hand-over or the promotion. It sends one request to the repository.
+    async fn check_hand_over(&mut self, state: &RoleState, was_standby: bool) -> Result<(), Error> {
+        let Some((_, follower)) = &mut self.archive else { return Err(Error::NoHandOver) };
+        follower.log.refresh().await?;
+        if follower.has_promotion(state, was_standby) {
+            return Ok(());
+        }
+        check(&follower.log, point_of(state)?, self.wish)?.map(drop).ok_or(Error::NoHandOver)
+    }
+
+    /// Returns the store's latest promotion, if the repository has a record of it.
+    pub async fn earlier(&self) -> Result<Option<Promoted>, Error> {
+        let Some((repository, follower)) = &self.archive else { return Ok(None) };
+        let state = role::read(&self.store.admin, true).await?;
+        if let Some(&Promotion { version, point_ms, hand_over, .. }) = follower.own_promotion(&state) {
+            return Ok(Some(Promoted { time_ms: point_ms, version, is_planned: hand_over.is_some() }));
+        }
+        // An unreadable record must not let the repetition of a successful command fail.
+        let time_ms = repository.recorded_point_ms(state.promoted_version).await.ok().flatten();
+        Ok(time_ms.map(|time_ms| Promoted { time_ms, version: state.promoted_version, is_planned: false }))
     }
 
     /// Promotes the standby. The point is that of the plan, or a later one if a follower has applied it since then.
@@ -204,6 +259,10 @@ impl<'a> Promoter<'a> {
                 None => point.time_ms < plan.time_ms,
             };
             if !is_behind {
+                // The plan has checked the archive, unless it has a hand-over.
+                if plan.is_planned {
+                    follower.check_not_more_open(&state, false).await?;
+                }
                 return Ok(state);
             }
             match follower.advance(&state, false).await? {

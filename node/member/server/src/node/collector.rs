@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use annulus_api::role::Role;
 use annulus_core::partition::keyspace::Status;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -11,7 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
 use super::membership::MemberInfo;
-use crate::runtime::{LaneGauges, Links, Shared};
+use crate::runtime::{Clock, LaneGauges, Links, Shared};
 
 /// Reads the gauges of lanes and links.
 #[derive(Debug)]
@@ -128,6 +130,7 @@ impl Collector for NodeCollector {
             ConstGauge::new(i64::from(up)).encode(family.encode_family(&labels)?)?;
         }
         self.encode_keyspaces(&mut encoder)?;
+        self.encode_role(&mut encoder)?;
         self.encode_member(&mut encoder)
     }
 }
@@ -142,6 +145,30 @@ impl NodeCollector {
                 let value = ConstGauge::new(i64::try_from(read(status)).unwrap_or(i64::MAX));
                 value.encode(family.encode_family(&[("keyspace", status.name.as_str())])?)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Encodes the role in this member's replicas, and the last point of a standby.
+    fn encode_role(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let Some(role) = self.shared.role() else { return Ok(()) };
+        let kind = ConstGauge::new(0_i64).metric_type();
+        let help = "1 for the role that the store has in this member's replicas, and 0 for the other roles";
+        let mut family = encoder.encode_descriptor("role", help, None, kind)?;
+        for name in Role::ALL {
+            ConstGauge::new(i64::from(*name == role.name)).encode(family.encode_family(&[("role", name.name())])?)?;
+        }
+        let Some(point_ms) = role.point_ms else { return Ok(()) };
+        for (name, help, ms) in [
+            ("standby_point_timestamp", "Time of a standby's last point", point_ms),
+            (
+                "standby_lag",
+                "Age of a standby's last point, including its delay",
+                Clock::wall_ms().saturating_sub(point_ms),
+            ),
+        ] {
+            let seconds = ConstGauge::new(Duration::from_millis(ms).as_secs_f64());
+            seconds.encode(encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)?)?;
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use annulus_api::check::Integrity;
 use annulus_api::fault::Fault;
+use annulus_api::role::LocalRole;
 use annulus_core::flow::payload;
 use annulus_core::frame::{FrameWriter, Item, Ticket};
 use annulus_core::health::Rank;
@@ -247,6 +248,10 @@ impl Router for NodeRouter {
 
     fn is_given_up(&self) -> bool {
         self.parts.is_given_up()
+    }
+
+    fn role(&self) -> Option<LocalRole> {
+        self.parts.shared.role()
     }
 
     fn integrity(&self) -> Option<Integrity> {

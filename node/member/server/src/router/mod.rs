@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use annulus_api::check::Integrity;
 use annulus_api::fault::Fault;
+use annulus_api::role::LocalRole;
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
@@ -60,6 +61,11 @@ pub trait Router: 'static {
     /// Whether the store was recovered without this member. Unlike [`Self::status`], it is cheap.
     fn is_given_up(&self) -> bool {
         false
+    }
+
+    /// Returns the role in this member's replicas.
+    fn role(&self) -> Option<LocalRole> {
+        None
     }
 
     /// Returns the damage and the checks of this member's replicas.

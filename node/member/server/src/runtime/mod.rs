@@ -36,6 +36,7 @@ mod pending;
 mod probe;
 mod readers;
 mod replies;
+pub mod role;
 mod rounds;
 mod running_round;
 mod shared;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use annulus_api::role::LocalRole;
 use annulus_core::clones::Processes;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::LeaderChange;
@@ -16,6 +17,7 @@ use annulus_core::time::Instant;
 use tokio::sync::watch;
 
 use super::health::LaneHealth;
+use super::role;
 use super::running_round::RunningRound;
 use super::store_health::StoreHealth;
 use crate::router::ReportedLeaders;
@@ -101,6 +103,7 @@ pub struct LaneGauges {
     /// `None` before the first tick.
     health: Mutex<Option<LaneHealth>>,
     keyspaces: Mutex<Vec<keyspace::Status>>,
+    role: Mutex<Option<LocalRole>>,
 }
 
 impl LaneGauges {
@@ -112,6 +115,11 @@ impl LaneGauges {
     /// Returns the keyspaces of the partitions that the lane leads.
     pub(crate) fn keyspaces(&self) -> MutexGuard<'_, Vec<keyspace::Status>> {
         self.keyspaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the role of the lane's partitions.
+    pub(super) fn role(&self) -> MutexGuard<'_, Option<LocalRole>> {
+        self.role.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the damage and the checks of the lane's replicas.
@@ -163,6 +171,11 @@ impl Shared {
             }
             is_newer
         })
+    }
+
+    /// Returns the role of this member's partitions, or `None` if it has none.
+    pub fn role(&self) -> Option<LocalRole> {
+        role::combine(self.gauges.iter().filter_map(|lane| *lane.role()))
     }
 
     /// Subscribes to new maps.

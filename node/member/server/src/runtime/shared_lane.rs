@@ -17,6 +17,7 @@ use annulus_storage::{LaneState, PacingBypass};
 use super::health::LaneHealth;
 use super::links::Links;
 use super::messages::LaneFailure;
+use super::role;
 use super::shared::{LaneGauges, Shared};
 
 /// Number of missed ticks after which a lane counts as cut off.
@@ -103,6 +104,8 @@ impl SharedLane {
         }
         let gauges = self.gauges();
         *gauges.keyspaces() = keyspaces;
+        let voters = lane.replicas().filter(|replica| replica.is_voter() && !replica.is_damaged());
+        *gauges.role() = role::combine(voters.filter_map(Replica::partition).map(|it| role::of_partition(it.role())));
         gauges.set_health(LaneHealth::of(lane.replicas(), now));
         gauges.hears_writes.store(!lane.is_idle(now), Ordering::Relaxed);
         // Lanes share the disk.

@@ -187,7 +187,8 @@ impl Store {
             keyspaces: if partition + 1 == self.partitions.len() { self.keyspaces.len() as u32 } else { 0 },
         };
         let partitions = (0..self.partitions.len()).map(state).collect();
-        Moment { store: self.id.into(), id: format!("{:016x}", self.time_ms), time_ms: self.time_ms, partitions }
+        let id = format!("{:016x}", self.time_ms);
+        Moment { store: self.id.into(), id, time_ms: self.time_ms, partitions, is_authenticated: false }
     }
 
     /// Returns the result that a restore of the current state must have.

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::shared::{fractional_ms, leader_addresses, problem_of, read_json};
 use crate::http::admin::all_partitions::{deadline, to_all};
+use crate::http::admin::keyspaces::is_open;
 use crate::http::protocol::failure;
 use crate::http::protocol::json::respond;
 use crate::http::state::edge::Edge;
@@ -141,7 +142,8 @@ fn describe<R: Router>(
         return Ok(moment);
     }
     let partitions = parts.iter().zip(leader_addresses(edge, &map)).map(partition).collect();
-    Ok(api::Moment { cluster: Some(Id(map.cluster)), time_ms, partitions: Some(partitions), ..moment })
+    let (cluster, is_authenticated) = (Some(Id(map.cluster)), Some(!is_open(edge)));
+    Ok(api::Moment { cluster, time_ms, partitions: Some(partitions), is_authenticated, ..moment })
 }
 
 /// Returns the moments that are readable in all partitions.

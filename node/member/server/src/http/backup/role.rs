@@ -18,11 +18,12 @@ use tokio::time::{Instant, sleep};
 
 use super::shared::{MAX_VERSION, leader_addresses, problem_of, submit_when_ready};
 use crate::http::admin::all_partitions::{CONCURRENCY, deadline, to_all};
-use crate::http::admin::keyspaces::request_limits;
+use crate::http::admin::keyspaces::{is_open, request_limits};
 use crate::http::protocol::json::{from_json, respond};
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
+use crate::runtime::role::{combine, of_partition};
 
 /// Room for about 20,000 keyspaces.
 const MAX_BODY_BYTES: usize = 8 << 20;
@@ -162,21 +163,15 @@ async fn planned_keyspace<R: Router>(edge: &Edge<R>, body: PlannedKeyspace, vers
 }
 
 fn describe<R: Router>(edge: &Edge<R>, statuses: &[Status]) -> Result<Response, Problem> {
-    let role_of = |status: &Status| match status.role.reason() {
-        None => (0, api::Role::Primary),
-        Some(Reason::HandingOver) => (1, api::Role::HandingOver),
-        Some(Reason::HandedOver) => (2, api::Role::HandedOver),
-        Some(Reason::Replaced) => (3, api::Role::Replaced),
-        Some(Reason::Joining) => (4, api::Role::Standby),
-    };
-    let (_, role) = statuses.iter().map(role_of).max_by_key(|(rank, _)| *rank).expect("a store has partitions");
+    let roles = || statuses.iter().map(|status| of_partition(&status.role));
+    let role = combine(roles()).expect("a store has partitions").name;
     let highest = |number: fn(&Status) -> u64| statuses.iter().map(number).max().unwrap_or_default();
     let closed = |status: &Status| if let Role::Closed { version, .. } = status.role { Some(version) } else { None };
     let (map, run) = (edge.map()?, highest(|status| status.run));
     Ok(respond(&RoleState {
         cluster: Id(map.cluster),
         role,
-        is_uniform: statuses.iter().all(|status| role_of(status).1 == role),
+        is_uniform: roles().all(|other| other.name == role),
         point: point(statuses).map(point_body),
         next_point: statuses.iter().find_map(|status| status.role.next()).map(|(point, _)| point_body(point)),
         run,
@@ -187,6 +182,7 @@ fn describe<R: Router>(edge: &Edge<R>, statuses: &[Status]) -> Result<Response, 
         closed_versions: statuses.iter().map(closed).collect::<Option<_>>().unwrap_or_default(),
         closed_by: highest(|status| if let Role::Closed { run, .. } = status.role { run } else { 0 }),
         leaders: leader_addresses(edge, &map),
+        is_authenticated: !is_open(edge),
     }))
 }
 

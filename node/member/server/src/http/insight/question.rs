@@ -114,6 +114,7 @@ fn report<R: Router>(edge: &Edge<R>) -> MemberReport {
         certificate_expires_ms: resources.security.status().expires_at.map(|seconds| seconds.saturating_mul(1000)),
         integrity: edge.router.integrity(),
         last_backup: resources.activity.last_backup.get(),
+        role: edge.router.role(),
         time_ms: Clock::wall_ms(),
         requests,
         errors,
