@@ -5,8 +5,20 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
 
-from local_store import Store, environment, send
+from local_store import Store, environment, send, store_program
 from tcp_proxy import HOST, Port, Proxy
 from waiting import PATIENCE_SECONDS, in_background, throughout, until
 
-__all__ = ["HOST", "PATIENCE_SECONDS", "Port", "Proxy", "Store", "environment", "in_background", "send", "throughout", "until"]
+__all__ = [
+    "HOST",
+    "PATIENCE_SECONDS",
+    "Port",
+    "Proxy",
+    "Store",
+    "environment",
+    "in_background",
+    "send",
+    "store_program",
+    "throughout",
+    "until",
+]

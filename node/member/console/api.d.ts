@@ -59,6 +59,12 @@ export interface Integrity {
   quarantine: { folder: string; reason: string } | null;
 }
 
+export interface Role {
+  name: string;
+  primary?: string;
+  point_ms?: number;
+}
+
 export interface Report {
   version: string;
   ready: boolean;
@@ -69,6 +75,7 @@ export interface Report {
   data_bytes?: number;
   certificate_expires_ms?: number;
   integrity?: Integrity;
+  role?: Role;
   time_ms: number;
   requests: number;
   errors: number;

@@ -50,6 +50,7 @@ files![
     "ring.js",
     "ring_layout.js",
     "ring_tracks.js",
+    "role.js",
     "route.js",
     "session.js",
     "shell.js",

@@ -5,6 +5,7 @@ import { toEscaped } from './escapes.js';
 import { describeFault, isHungDisk } from './faults.js';
 import { count, duration, percent, plural, some } from './format.js';
 import { fullness } from './parts.js';
+import { describeClosed, roleOf } from './role.js';
 import { link } from './route.js';
 
 /** @import { Quota, Ring, Usage } from '../api.js' */
@@ -29,6 +30,7 @@ export function judge(ring, byId, usage, samples) {
   const members = [...byId.values()];
   const findings = [
     ...leaders(ring, members),
+    ...closure(members),
     ...faults(ring, byId),
     ...presence(ring, byId),
     ...damage(members),
@@ -71,6 +73,12 @@ function* leaders(ring, members) {
     const text = `This member does not know the leader of ${plural(without.length, 'partition')}.`;
     yield { level: 'warn', text, remedy: 'An election takes a few seconds. If this lasts longer, run `annulus status`.' };
   }
+}
+
+/** The notice above the page has the details. @param {MemberState[]} members @returns {Generator<Finding>} */
+function* closure(members) {
+  const closed = describeClosed(roleOf(members));
+  if (closed) yield { level: closed.level, text: 'The store has stopped its writes, and serves only stale reads.' };
 }
 
 /** @param {Ring} ring @param {Map<string, MemberState>} byId @returns {Generator<Finding>} */

@@ -7,7 +7,7 @@ import { locksPage } from './locks.js';
 import { overviewPage } from './overview.js';
 import { currentRoute } from './route.js';
 import { session, takeTokenFromAddress } from './session.js';
-import { applyTheme, connectionView, headerView } from './shell.js';
+import { applyTheme, connectionView, headerView, roleView } from './shell.js';
 import { signInView } from './sign_in.js';
 import { Store } from './store.js';
 import { toastView } from './toast.js';
@@ -53,6 +53,7 @@ function view() {
       'main',
       { tabindex: -1 },
       h('div.connection', { role: 'alert' }, connectionView(store)),
+      h('div', roleView(store)),
       h('div.stack', { key: `${session.number} ${page}`, class: store.isUnreachable && 'outdated' }, content),
     ),
     toastView(),

@@ -187,7 +187,7 @@ export function loaded({ value, error, time }, denied, view) {
 
 /** @param {{isStale: boolean}} result */
 export function staleNotice({ isStale }) {
-  return isStale && notice('warn', 'A leader is unavailable. This was read from other replicas, and can be outdated.');
+  return isStale && notice('warn', 'A leader is unavailable, or the store is not a primary. This data can be outdated.');
 }
 
 /** @param {Gathered} result */

@@ -1,9 +1,10 @@
-// The parts around every page: the navigation, the health, and the notice about a member that does not respond.
+// The parts around every page: the navigation, the health, and the notices about the role and the connection.
 
 import { h } from './dom.js';
 import { clock } from './format.js';
-import { pausedAt, togglePause } from './live.js';
-import { badge, button, icon, notice } from './parts.js';
+import { now, pausedAt, togglePause } from './live.js';
+import { badge, button, icon, notice, prose } from './parts.js';
+import { describeRole, roleOf } from './role.js';
 import { link } from './route.js';
 import { requestSignIn, session, useToken } from './session.js';
 import { recall, remember } from './storage.js';
@@ -63,6 +64,12 @@ function account(store) {
   if (session.token) return [name, button('Sign out', () => useToken(''), 'quiet')];
   // Members accept tokens only over TLS.
   return [name, location.protocol === 'https:' && button('Sign in', requestSignIn, 'quiet')];
+}
+
+/** @param {Store} store */
+export function roleView(store) {
+  const role = describeRole(roleOf([...store.members.values()]), now());
+  return role && h('section.role', { 'aria-label': 'Role' }, notice(role.level, h('b', role.text), ' ', prose(role.detail)));
 }
 
 /** The policy of the page forbids requests to other members, so this links to their consoles. @param {Store} store */
