@@ -182,6 +182,9 @@ metrics:
     # Alert when a scheduled backup has not succeeded this number of hours after its time. It must be more than the
     # duration of a backup.
     backupDelayHours: 2
+    # Alert when the last point of a standby is this number of seconds older than its delay. The operator reads the point
+    # about once a minute, so the number must be more than 60 plus the interval of the archive.
+    standbyLagSeconds: 300
     # URL at which you publish docs/troubleshooting.md, such as https://example.com/annulus/docs/troubleshooting.md. If
     # set, every alert gets a runbook_url annotation that links to its section of that page.
     runbookUrl: ""

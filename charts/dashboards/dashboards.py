@@ -414,6 +414,32 @@ def operator_stores(board: Dashboard) -> None:
     )
 
 
+def operator_standbys(board: Dashboard) -> None:
+    lag = f"time() - {of_store('standby_point_timestamp_seconds', OPERATOR)}"
+    board.heading("Standbys")
+    board.line(
+        table(
+            "Standbys",
+            "A promotion after a disaster loses the writes since the last point. A standby has none until its first copy is complete.",
+            {"namespace": "Namespace", "cluster": "Store"},
+            [
+                Column("Following", of_store("standby_following", OPERATOR), states(("No", "red"), ("Yes", "green"))),
+                Column("Age of last point", lag, AGE),
+                Column("Delay", of_store("standby_delay_seconds", OPERATOR), field("s", decimals=0)),
+            ],
+            "No standbys",
+        ),
+        chart(
+            "Lag of standbys",
+            "Age of the last point, without the delay. The operator reads the point about once a minute.",
+            {"{{namespace}}/{{cluster}}": top(f"{lag} - {of_store('standby_delay_seconds', OPERATOR)}")},
+            "s",
+            empty="No standbys",
+        ),
+        height=7,
+    )
+
+
 def operator_resources(board: Dashboard) -> None:
     def highest(metric: str, by: str) -> str:
         return f"max by ({by}) (annulus_operator_{metric}{{{OPERATOR}}})"
@@ -512,7 +538,7 @@ def operator_process(board: Dashboard) -> None:
 def operator() -> Dashboard:
     variables = [variable("job", "Operator", "annulus_operator_is_leader")]
     board = Dashboard("annulus-operator", "Annulus / Operator", "All stores, their backups and keyspaces, and the operator.", variables)
-    for section in (operator_stores, operator_resources, operator_process):
+    for section in (operator_stores, operator_resources, operator_standbys, operator_process):
         section(board)
     return board
 

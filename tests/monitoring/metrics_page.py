@@ -37,6 +37,8 @@ NOTES = {
     "annulus_last_check_timestamp_seconds": "Absent until all of the member's partitions have had one.",
     "annulus_link_up": "`member` is the id of the other member, as in its `annulus_member`.",
     "annulus_replica_damage_timestamp_seconds": "`partition` is a number or `map`.",
+    "annulus_role": "`role` is `primary`, `standby`, `handing-over`, `handed-over` or `replaced`.",
+    "annulus_standby_lag_seconds": "Absent until the first copy is complete.",
     "annulus_volume_quarantine_timestamp_seconds": "Absent without a [quarantine folder](damage.md#repair-of-a-volume).",
     "annulus_watch_resets_total": "See [resets](watches.md#resets). `compacted` counts cancelled watches of keyspaces.",
     "annulus_operator_backup_archiving": "1 if its newest state is less than a minute old. 0 also while that is unknown.",
@@ -44,6 +46,8 @@ NOTES = {
     "annulus_operator_cluster_check_overdue_timestamp_seconds": "Absent if checks are off.",
     "annulus_operator_cluster_condition": "[Troubleshooting](troubleshooting.md#conditions) explains each `condition`.",
     "annulus_operator_cluster_damage_timestamp_seconds": "`partition` is a number, `map`, or `all` for a volume.",
+    "annulus_operator_cluster_role": "`role` is the value of `status.role.name`.",
+    "annulus_operator_standby_point_timestamp_seconds": "A hibernated store has no metrics of a standby.",
     "annulus_operator_injections_total": "`outcome` is `patched`, `untouched`, `refused`, `failed` or `malformed`.",
 }
 

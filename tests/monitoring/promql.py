@@ -9,7 +9,7 @@ from commands import Json
 STRING = r'"(?:[^"\\]|\\.)*"'
 GROUPING = r"\b(?:by|without|on|ignoring|group_left|group_right)\s*\(([^)]*)\)"
 SELECTOR = rf"(?<![\w.$])([a-zA-Z_]\w*)\b(?!\s*\()(\{{(?:{STRING}|[^}}])*\}})?"
-KEYWORDS = {"and", "or", "unless", "bool"}
+KEYWORDS = {"and", "or", "unless", "bool", "offset"}
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from commands import Json, fetch, run
 from helm_chart import RELEASE
 from metrics_page import PAGE
 from promql import selectors, targets, with_variables
-from world import MEMBERS, OPEN, QUOTA_KEYS, QUOTA_PREFIX, SECURE, SIDECAR, SIDECAR_ETCD, STORE, World, base64
+from world import MEMBERS, OPEN, QUOTA_KEYS, QUOTA_PREFIX, SECURE, SIDECAR, SIDECAR_ETCD, STANDBY, STORE, World, base64
 
 QUIET_SECONDS = 4
 PAUSE_SECONDS = 1.5
@@ -91,6 +91,15 @@ class Live(unittest.TestCase):
         for title, value in {"Stores": 2, "Stores that are not healthy": 0, "Active operators": 1}.items():
             self.shows(title, value)
 
+    def test_a_standby_that_is_behind_fires_an_alert_until_it_hibernates(self) -> None:
+        member = self.world.create_standby()
+        self.world.kubelet.down |= {"for-standby-archive"}
+        self.fires("AnnulusStandbyBehind", namespace=OPEN, cluster=STANDBY)
+        self.world.until("the member reports its lag", lambda: self.world.prometheus.query("annulus_standby_lag_seconds > 1"))
+        self.world.catalog.add("Members", fetch("GET", f"http://{member['status']['podIP']}:7070/metrics"))
+        self.world.api.patch("StorageCluster", OPEN, STANDBY, {"spec": {"hibernate": True}})
+        self.ends("AnnulusStandbyBehind")
+
     def test_a_used_up_quota_fires_alerts(self) -> None:
         keys = iter(range(1_000_000))
         self.world.until(
@@ -129,7 +138,7 @@ class Live(unittest.TestCase):
         self.shows("Members not scraped", 0)
 
     def test_damaged_backups_and_a_killed_archiver_fire_alerts(self) -> None:
-        self.world.kubelet.down = frozenset({"yearly-archive"})
+        self.world.kubelet.down |= {"yearly-archive"}
         self.fires("AnnulusArchivingDown", namespace=SECURE, cluster=STORE, schedule="yearly")
         for file in self.world.kubelet.claim("backups").rglob("*"):
             if file.is_file():

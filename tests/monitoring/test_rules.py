@@ -83,6 +83,15 @@ def fault(cause: str, other: str = "", minutes: int = FAULT_MINUTES) -> list[Ser
     return [Series("annulus_fault", {**FAULTY, "cause": cause, "other": other, "pod": pod}, None, 1, minutes) for pod in "ab"]
 
 
+def standby(point_s: int, delay_s: int) -> list[Series]:
+    """The standby gets no point after this one."""
+    return [operator("standby_point_timestamp_seconds", point_s, point_s), operator("standby_delay_seconds", delay_s, delay_s)]
+
+
+def first_copy(failing_minutes: int) -> list[Series]:
+    return [operator("standby_following", 0, 0), Series("annulus_operator_standby_failing", STORE, 0, 1, failing_minutes)]
+
+
 def member_up(pod: str, faulty: int) -> Series:
     return Series("up", {**STORE, "job": "annulus", "pod": pod}, 1, faulty)
 
@@ -133,6 +142,12 @@ CASES = [
     Case("AnnulusBackupTooOld", 5, [operator("backup_due_timestamp_seconds", -HOUR, -2 * HOUR, SCHEDULE)], SCHEDULE),
     Case("AnnulusArchivingDown", 10, [operator("backup_archiving", 1, 0, SCHEDULE)], SCHEDULE),
     Case("AnnulusBackupsUnverified", 5, [operator("backup_verified", 1, 0, SCHEDULE)], SCHEDULE),
+    Case("AnnulusStandbyBehind", 11, standby(FAULT_TIME, 0)),
+    Case("AnnulusStandbyBehind", 41, standby(0, HOUR)),
+    Case("AnnulusStandbyBehind", None, standby(0, 4 * HOUR) + first_copy(FAULT_MINUTES)),
+    Case("AnnulusStandbyBehind", 20, first_copy(FAULT_MINUTES)),
+    # A long first copy continues after a failure.
+    Case("AnnulusStandbyBehind", None, first_copy(3)),
     Case(
         "AnnulusKeyspaceNearlyFull",
         5,

@@ -25,6 +25,7 @@ T = TypeVar("T")
 
 # Both stores have the same name, so a query that ignores the namespace returns wrong numbers.
 STORE, SECURE, OPEN = "demo", "shop", "plain"
+STANDBY = "second"
 MEMBERS = 3
 QUOTA_KEYS = 20
 # Prometheus rejects the whole scrape unless the member escapes this label.
@@ -43,7 +44,7 @@ VALUES = {
             "interval": "1s",
             "secureStores": [{"namespace": SECURE, "name": STORE, "tokenSecret": "prometheus-token"}],
         },
-        "alerts": {"enabled": True},
+        "alerts": {"enabled": True, "standbyLagSeconds": 1},
         "dashboards": {"enabled": True},
     }
 }
@@ -190,6 +191,20 @@ class World:
         self.until_condition("StorageKeyspace", SECURE, "config", "Ready")
         for name in rules:
             self.until_condition("StorageAccess", SECURE, name, "Ready")
+
+    def create_standby(self) -> Json:
+        """Lets a new store follow the open one. Returns its member."""
+        claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.api.create("PersistentVolumeClaim", OPEN, "archive", {"spec": claim})
+        archive = {"volume": {"claimName": "archive"}}
+        schedule = {"cluster": STORE, "destination": archive, "schedule": "0 3 1 1 *", "retention": {"count": 2}, "continuous": True}
+        self.api.create("StorageBackupSchedule", OPEN, "for-standby", {"spec": schedule})
+        self.until_condition("StorageBackupSchedule", OPEN, "for-standby", "Archiving")
+        spec = {"replicas": 1, "replicationFactor": 1, "partitions": 2, "standby": {"from": archive}}
+        self.api.create("StorageCluster", OPEN, STANDBY, {"spec": spec})
+        self.until_condition("StorageCluster", OPEN, STANDBY, "Following")
+        labels = {"app.kubernetes.io/component": "member", "app.kubernetes.io/instance": STANDBY}
+        return selected(self.api.all("Pod"), OPEN, labels)[0]
 
     def check_replicas(self) -> None:
         """Runs the check that the store would start later by itself."""

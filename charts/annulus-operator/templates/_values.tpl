@@ -107,6 +107,7 @@ metrics:
     enabled: false
     certificateExpiryHours: 336
     backupDelayHours: 2
+    standbyLagSeconds: 300
     runbookUrl: ""
     labels: {}
 {{- end -}}

@@ -202,6 +202,7 @@ async fn publish_status(
     let key = Key::new(&observed.cluster.namespace, &observed.cluster.name);
     context.metrics.record_status(&key, &now);
     context.metrics.integrity().record(&key, &now, &observed.cluster.spec.settings);
+    context.metrics.roles().record(&key, &now, resource.spec.standby.as_ref());
     context.metrics.record_sidecars(&key, &observed.sidecars, observed.missing_sidecars);
     if now != before {
         // Do not warn that a deleted cluster is unavailable.

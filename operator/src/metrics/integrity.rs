@@ -112,7 +112,7 @@ fn series(key: &Key, status: &StorageClusterStatus, settings: &Settings) -> Seri
 }
 
 /// Parses a duration of the schema, such as `7d`, and rounds it up to seconds.
-fn interval_seconds(text: &str) -> Option<i64> {
+pub(super) fn interval_seconds(text: &str) -> Option<i64> {
     let (number, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit())?);
     let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     let (_, unit_ms) = units.into_iter().find(|(name, _)| *name == unit)?;

@@ -3,6 +3,7 @@
 pub mod backups;
 pub mod integrity;
 pub mod keyspaces;
+pub mod roles;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -26,6 +27,7 @@ use crate::queue::Key;
 use backups::BackupMetrics;
 use integrity::IntegrityMetrics;
 use keyspaces::KeyspaceMetrics;
+use roles::RoleMetrics;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Cluster {
@@ -91,6 +93,7 @@ pub struct Metrics {
     backups: BackupMetrics,
     keyspaces: KeyspaceMetrics,
     integrity: IntegrityMetrics,
+    roles: RoleMetrics,
 }
 
 /// The conditions that are exported. Every cluster has all but the last.
@@ -109,7 +112,7 @@ const CONDITIONS: [&str; 11] = [
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
-const EXPECTED_UNAVAILABLE: [&str; 4] = ["NotMade", "Restoring", "Deleting", HIBERNATED];
+const EXPECTED_UNAVAILABLE: [&str; 6] = ["NotMade", "Restoring", "FirstCopy", "HandedOver", "Deleting", HIBERNATED];
 
 impl Default for Metrics {
     fn default() -> Self {
@@ -136,6 +139,7 @@ impl Default for Metrics {
             backups: BackupMetrics::default(),
             keyspaces: KeyspaceMetrics::default(),
             integrity: IntegrityMetrics::default(),
+            roles: RoleMetrics::default(),
         };
         let mut whole = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
         whole.register_collector(Box::new(Process::default()));
@@ -163,6 +167,7 @@ impl Default for Metrics {
         metrics.backups.register(registry);
         metrics.keyspaces.register(registry);
         metrics.integrity.register(registry);
+        metrics.roles.register(registry);
         drop(whole);
         metrics
     }
@@ -201,6 +206,11 @@ impl Metrics {
         &self.integrity
     }
 
+    /// Returns the metrics of roles and standbys.
+    pub fn roles(&self) -> &RoleMetrics {
+        &self.roles
+    }
+
     /// Updates the metrics of a cluster from its status.
     pub fn record_status(&self, key: &Key, status: &StorageClusterStatus) {
         self.set_gate(key, status.plan.as_ref().map(|plan| plan.gate.as_str()).unwrap_or_default());
@@ -209,7 +219,7 @@ impl Metrics {
             let holds = status.conditions.iter().any(|it| it.type_ == name && it.status == "True");
             let labels =
                 Condition { namespace: namespace.clone(), cluster: cluster.clone(), condition: name.to_owned() };
-            // Omit the series while a store is being created, restored or deleted, or hibernates, so that no alert fires.
+            // Omit the series while a store is unavailable on purpose, so that no alert fires.
             let is_exported =
                 !status.conditions.iter().any(|it| it.type_ == name && EXPECTED_UNAVAILABLE.contains(&&*it.reason));
             let applies = name != auto_grow::CONDITION
@@ -283,6 +293,7 @@ impl Metrics {
     pub fn forget(&self, key: &Key) {
         self.set_gate(key, "");
         self.integrity.forget(key);
+        self.roles.forget(key);
         self.record_sidecars(key, &ByVersion::new(), 0);
         let Cluster { namespace, cluster } = Cluster::of(key);
         for condition in CONDITIONS {
@@ -332,6 +343,21 @@ mod tests {
         metrics.forget(&key);
         let text = metrics.encode();
         assert!(!text.contains("demo"), "{text}");
+    }
+
+    #[test]
+    fn only_unexpected_roles_count_as_unavailable() {
+        let (metrics, key) = (Metrics::default(), Key::new("a", "demo"));
+        for (reason, fires) in [("HandingOver", true), ("HandedOver", false), ("Replaced", true), ("FirstCopy", false)]
+        {
+            let condition = serde_json::json!({
+                "type": "Available", "status": "False", "reason": reason, "message": "",
+                "lastTransitionTime": "1970-01-01T00:00:00Z",
+            });
+            let conditions = vec![serde_json::from_value(condition).unwrap()];
+            metrics.record_status(&key, &StorageClusterStatus { conditions, ..StorageClusterStatus::default() });
+            assert_eq!(metrics.encode().contains(r#"condition="Available"} 0"#), fires, "{reason}");
+        }
     }
 
     /// The buckets must cover the alert threshold in `charts/annulus-operator`.
