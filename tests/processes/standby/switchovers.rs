@@ -112,6 +112,8 @@ async fn a_switchover_moves_held_locks_and_can_be_cancelled_until_the_promotion(
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_with_tls_and_their_own_archives_switch_over_and_back() {
     let (archives, mut stores) = ([BUCKET, FOLDER].map(Archive::new), [Dev::ready_with_tls().await, store(1, 2).await]);
+    // The store without TLS can't have authentication, and must not be more open than its primary.
+    stores[0].shell().check("security set --clients Open", 0, "tls.clients: Required");
     let mut archivers = vec![archives[0].archiver(&stores[0], "")];
     for (round, archive) in archives.iter().enumerate() {
         client(&stores[0]).put(format!("round-{round}"), "").await.unwrap();
