@@ -207,7 +207,7 @@ spec:
                     type: array
                 type: object
               alias:
-                description: 'Name of the primary''s StorageCluster in this namespace. This store gets its CA, and the StorageAccess and StorageKeyspace resources that name it. After a promotion, it also gets its Service, so applications need no change. Keep the field while any manifest has that name. Example: demo.'
+                description: 'Name by which applications know the primary in this namespace: its own alias, or else its name. This store gets its CA, and the StorageAccess and StorageKeyspace resources with that name. After a promotion, it also gets that Service. Keep the field while any manifest has that name. Example: demo.'
                 maxLength: 40
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                 type: string
@@ -490,7 +490,7 @@ spec:
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: 'partitions can''t be changed after the StorageCluster is created: move to a standby with the new number, see docs/standby.md'
+                - message: 'partitions can''t be changed after the StorageCluster is created: move to a standby with the new number, see docs/standby-kubernetes.md'
                   rule: self == oldSelf
                 - message: partitions must be a power of two from 1 to 4096
                   rule: self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
@@ -1092,7 +1092,7 @@ spec:
                     type: string
                 type: object
               standby:
-                description: 'Makes the store a standby: it follows the archive of another store, and rejects writes until it is promoted. Removing the field stops the following, and promotes nothing. See docs/standby.md'
+                description: 'Makes the store a standby: it follows the archive of another store, and rejects writes until it is promoted. Removing the field stops the following, and promotes nothing. See docs/standby-kubernetes.md'
                 nullable: true
                 properties:
                   delay:
@@ -2067,6 +2067,10 @@ spec:
                 description: Whether the store is a primary or a standby. Absent with an image that has no standbys.
                 nullable: true
                 properties:
+                  copyOf:
+                    description: 'The archive of the primary, if promote: Separate makes or has made the store a copy. A copy takes no applications from another store, and its schedules do not write to that archive.'
+                    nullable: true
+                    type: string
                   lagSeconds:
                     description: Age of lastPoint at the time lastChecked.
                     format: int64

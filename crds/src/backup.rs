@@ -76,6 +76,16 @@ pub struct Location {
     pub security_context: Option<PodUser>,
 }
 
+impl Location {
+    /// Returns the URL, or `CLAIM/PATH` of a folder.
+    pub fn name(&self) -> String {
+        match &self.volume {
+            Some(folder) => format!("{}/{}", folder.claim_name, folder.path.as_deref().unwrap_or("annulus")),
+            None => self.url.as_deref().unwrap_or_default().trim_end_matches('/').to_owned(),
+        }
+    }
+}
+
 /// Certificates in PEM, in a ConfigMap or a Secret of this namespace.
 #[derive(Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(not(feature = "kubernetes"), derive(JsonSchema))]

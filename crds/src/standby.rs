@@ -103,6 +103,10 @@ pub struct RoleStatus {
     /// Version at which the store's latest promotion has started. Absent if it was never promoted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub promoted_version: Option<i64>,
+    /// The archive of the primary, if promote: Separate makes or has made the store a copy. A copy takes no applications from
+    /// another store, and its schedules do not write to that archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
 }
 
 /// Progress of spec.standby.

@@ -96,7 +96,7 @@ pub struct StorageClusterSpec {
     /// Choose several times the largest number of members that you expect. Default: 128. Range: 1 to 4096.
     #[serde(default = "partitions")]
     #[schemars(range(min = 1, max = 4096))]
-    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed after the StorageCluster is created: move to a standby with the new number, see docs/standby.md")))]
+    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed after the StorageCluster is created: move to a standby with the new number, see docs/standby-kubernetes.md")))]
     #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]").message("partitions must be a power of two from 1 to 4096")))]
     pub partitions: i32,
     /// Container image of the members. Changing it restarts the members one at a time. Upgrading the operator does not
@@ -153,16 +153,16 @@ pub struct StorageClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// Makes the store a standby: it follows the archive of another store, and rejects writes until it is promoted.
-    /// Removing the field stops the following, and promotes nothing. See docs/standby.md
+    /// Removing the field stops the following, and promotes nothing. See docs/standby-kubernetes.md
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<Standby>,
     /// Stops all writes, and archives a last point for a standby with promote: Planned. Until that promotion, removing the
     /// field opens the store again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hand_over: Option<HandOver>,
-    /// Name of the primary's StorageCluster in this namespace. This store gets its CA, and the StorageAccess and
-    /// StorageKeyspace resources that name it. After a promotion, it also gets its Service, so applications need no
-    /// change. Keep the field while any manifest has that name. Example: demo.
+    /// Name by which applications know the primary in this namespace: its own alias, or else its name. This store gets its
+    /// CA, and the StorageAccess and StorageKeyspace resources with that name. After a promotion, it also gets that Service.
+    /// Keep the field while any manifest has that name. Example: demo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::cluster_name")]
     pub alias: Option<String>,

@@ -12,7 +12,7 @@ use annulus_crds::standby::phases::{CANCELLING, WAITING};
 use annulus_crds::standby::{HandOverStatus, Role};
 
 use super::outcome::Step;
-use super::report::Cause;
+use super::report::{self, Cause};
 use super::standby::Slot;
 use crate::custom_resources::roles::{NOT_PRIMARY, role};
 
@@ -65,7 +65,7 @@ pub(super) fn plan(resource: &StorageCluster, closer: &Slot, opener: &Slot, now_
         Goal::Open(schedule) => match opener.obstacle() {
             None if opener.succeeded_at_s().is_some() => report(stopping, None),
             // The switchover has not closed the store, probably for the same reason.
-            Some((FAILED, _)) if role == Role::Primary => report(stopping, None),
+            Some((FAILED, _)) if role == Role::Primary && is_available(resource) => report(stopping, None),
             Some((FAILED, cause)) => report((FAILED, cause), Some(schedule)),
             Some((_, cause)) => report((CANCELLING, cause), Some(schedule)),
             None => report((CANCELLING, Cause::new(CANCELLING, "the store is being opened again")), Some(schedule)),
@@ -75,6 +75,11 @@ pub(super) fn plan(resource: &StorageCluster, closer: &Slot, opener: &Slot, now_
         Goal::None => None,
     };
     Plan { status, closer: closes, opener: opens }
+}
+
+fn is_available(resource: &StorageCluster) -> bool {
+    let available = resource.status.as_ref().and_then(|status| report::find(&status.conditions, "Available"));
+    available.is_some_and(|condition| condition.status == "True")
 }
 
 fn closing(closer: &Slot) -> (&'static str, Cause) {

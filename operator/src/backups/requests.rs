@@ -198,7 +198,10 @@ impl Requests<'_> {
             return Ok(());
         };
         let accesses = &self.context.caches.accesses;
-        if accesses.is_complete() && accesses.find(|access| self.grants_admin(access, &store.name, account)).is_none() {
+        let names = || [&store.name].into_iter().chain(&store.alias);
+        if accesses.is_complete()
+            && accesses.find(|it| names().any(|name| self.grants_admin(it, name, account))).is_none()
+        {
             let message = format!(
                 "ServiceAccount {account} may not use the admin port: create a StorageAccess that allows it {{can: [admin]}}"
             );

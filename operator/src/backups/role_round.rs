@@ -15,9 +15,9 @@ use super::hand_over::{self, Goal, ROLE_DELAY_S};
 use super::job::Task;
 use super::report::Cause;
 use super::requests::Requests;
-use super::standby::{self, Slot};
+use super::standby::{self, DIFFERS, Slot};
 use super::store::Store;
-use crate::custom_resources::roles::role;
+use crate::custom_resources::roles::{difference, role};
 use crate::security::is_managed;
 
 /// Time until the next round while a Job must start or end. Changes of its pods start a round earlier.
@@ -35,6 +35,10 @@ pub(super) struct RoleRound<'a> {
 
 /// The location and the options of a Job, or the reason why it has none.
 type Work<'a> = Result<(&'a Location, Vec<String>), Cause>;
+
+fn paused() -> Cause {
+    Cause::new("Paused", "the role does not change while spec.paused is true")
+}
 
 fn has_standby(resource: &StorageCluster) -> bool {
     resource.spec.standby.is_some() || resource.status.as_ref().is_some_and(|status| status.standby.is_some())
@@ -66,7 +70,10 @@ impl RoleRound<'_> {
         let wanted = standby::wanted(resource);
         let work = |options: Option<Vec<String>>| Some(Ok((&resource.spec.standby.as_ref()?.from, options?)));
         let (follower, following) = self.observe(resource, Task::Follow, work(wanted.follower)).await?;
-        let (promoter, promotion) = self.observe(resource, Task::Promote, work(wanted.promoter)).await?;
+        let (mut promoter, promotion) = self.observe(resource, Task::Promote, work(wanted.promoter)).await?;
+        if let Some(cause) = self.promotion_blocker(resource) {
+            (promoter.blocker, promoter.may_run) = (Some(cause), false);
+        }
         // A Job that has succeeded is from an earlier promotion if the store has become a standby again.
         let is_primary = role(resource).name == Role::Primary;
         let step = |slot: &Slot| {
@@ -88,12 +95,23 @@ impl RoleRound<'_> {
         let has_jobs = follower.run.is_some() || promoter.run.is_some();
         Ok(status.filter(|status| status.phase != PROMOTED || has_jobs).map(|status| {
             let is_settled = matches!(&*status.phase, FOLLOWING | FAILED) || !USUAL.contains(&&*status.reason);
-            if (is_settled || !follower.has_store) && steps.iter().all(|(step, _)| step.is_none()) {
+            if (is_settled || !follower.may_run) && steps.iter().all(|(step, _)| step.is_none()) {
                 WAITING
             } else {
                 BUSY
             }
         }))
+    }
+
+    /// Returns the reason why a promotion may neither start nor keep waiting. The status has it before it is needed.
+    fn promotion_blocker(&self, resource: &StorageCluster) -> Option<Cause> {
+        let stores = self.requests.context.caches.clusters.state();
+        let Some((primary, field)) = difference(&stores, resource).filter(|_| role(resource).copy_of.is_none()) else {
+            return resource.spec.paused.then(paused);
+        };
+        let message =
+            format!("the store follows, but is not promoted until it has the {field} of StorageCluster {primary}");
+        Some(Cause::new(DIFFERS, message))
     }
 
     async fn hand_over(&self, resource: &mut StorageCluster) -> kube::Result<Option<Duration>> {
@@ -117,7 +135,7 @@ impl RoleRound<'_> {
         self.requests.take(plan.opener.as_ref(), opening.as_ref()).await?;
         let has_jobs = closer.run.is_some() || opener.run.is_some();
         let status = plan.status.filter(|status| status.phase != COMPLETED || has_jobs);
-        Ok(status.map(|status| if status.phase == FAILED || !closer.has_store { WAITING } else { BUSY }))
+        Ok(status.map(|status| if status.phase == FAILED || !closer.may_run { WAITING } else { BUSY }))
     }
 
     fn archive(&self, name: &str, options: &[&str]) -> Work<'_> {
@@ -125,6 +143,10 @@ impl RoleRound<'_> {
             let message = format!("the store has no StorageBackupSchedule {name}: create it, or correct spec.handOver");
             Cause::new("ScheduleMissing", message)
         })?;
+        if options.is_empty() && (!schedule.spec.continuous || schedule.spec.suspend) {
+            let message = format!("StorageBackupSchedule {name} must have continuous: true, and must not be suspended");
+            return Err(Cause::new("NotArchiving", message));
+        }
         Ok((&schedule.spec.destination, options.iter().map(|option| (*option).to_owned()).collect()))
     }
 
@@ -136,7 +158,7 @@ impl RoleRound<'_> {
         work: Option<Work<'_>>,
     ) -> kube::Result<(Slot, Option<Job>)> {
         let store = Store::with_data(&resource.name_any(), Some(resource));
-        let (is_wanted, has_store, omits_user) =
+        let (is_wanted, may_run, omits_user) =
             (work.is_some(), store.is_ok(), self.requests.context.defaults.omits_user);
         let inputs = work.map(|work| {
             let (store, (location, options)) = (store?, work?);
@@ -146,15 +168,13 @@ impl RoleRound<'_> {
         let run = self.requests.run(&task.job_name(resource), job.as_ref()).await?;
         let blocker = match inputs {
             Some(Err(cause)) => Some(cause),
-            Some(Ok(_)) if resource.spec.paused && task != Task::Follow => {
-                Some(Cause::new("Paused", "the role does not change while spec.paused is true"))
-            }
+            Some(Ok(_)) if resource.spec.paused && task != Task::Follow => Some(paused()),
             Some(Ok((job, location, store))) if run.is_none() => {
                 self.requests.blocker(&job, location, store.needs_token.then_some(&store)).await
             }
             _ => None,
         };
-        Ok((Slot { is_wanted, run, blocker, has_store }, job))
+        Ok((Slot { is_wanted, run, blocker, may_run }, job))
     }
 
     async fn publish(&self, resource: &StorageCluster, subject: &str, phase: &str, reason: &str, message: &str) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use annulus_crds::backup::SCHEDULE_LABEL;
-use annulus_crds::standby::{Promote, Role};
+use annulus_crds::standby::{Role, RoleStatus};
 use annulus_crds::storage_backup_schedule::Period;
 use annulus_crds::{
     StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageBackupSpec, StorageCluster,
@@ -62,16 +62,15 @@ pub(super) fn archive_options(schedule: &StorageBackupSchedule) -> [String; 2] {
 /// Returns the reason why the role of a store suspends its schedule. A backup of a standby or of a copy would stop the
 /// followers of the archive.
 pub(super) fn role_blocker(store: &StorageCluster, schedule: &StorageBackupSchedule) -> Option<Cause> {
-    let (name, to) = (role(store).name, &schedule.spec.destination);
+    let RoleStatus { name, copy_of, .. } = role(store);
     if !matches!(name, Role::Primary | Role::HandingOver) {
         return Some(Cause::new(
             NOT_PRIMARY,
             format!("the schedule runs when the store is a primary; its role is {name:?}"),
         ));
     }
-    let standby = store.spec.standby.as_ref().filter(|standby| standby.promote == Some(Promote::Separate))?;
     let message = "the store is a separate copy, and this is the archive of its primary: choose another destination";
-    ((&standby.from.url, &standby.from.volume) == (&to.url, &to.volume)).then(|| Cause::new(NOT_PRIMARY, message))
+    (copy_of == Some(schedule.spec.destination.name())).then(|| Cause::new(NOT_PRIMARY, message))
 }
 
 pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>) -> Plan<'a> {

@@ -19,6 +19,8 @@ use super::outcome::{Run, State, Step, starting};
 use super::report::Cause;
 use crate::custom_resources::roles::role;
 
+/// Reason why a standby with an alias is not promoted.
+pub(super) const DIFFERS: &str = "DiffersFromPrimary";
 /// The flags in the errors of the commands, and the fields that replace them.
 const FIELDS: [(&str, &str); 5] = [
     ("pass --discard-writes ", "set spec.standby.discardWrites: "),
@@ -42,8 +44,8 @@ pub(super) struct Slot {
     pub(super) run: Option<Run>,
     /// Reason why the Job can't be created.
     pub(super) blocker: Option<Cause>,
-    /// Whether the store can be used. Otherwise an existing Job is stopped.
-    pub(super) has_store: bool,
+    /// Otherwise an existing Job is stopped.
+    pub(super) may_run: bool,
 }
 
 impl Slot {
@@ -55,12 +57,12 @@ impl Slot {
             State::Failed(_) => true,
             _ => run.is_outdated,
         };
-        run.stop().filter(|_| is_over || !self.is_wanted || !self.has_store)
+        run.stop().filter(|_| is_over || !self.is_wanted || !self.may_run)
     }
 
     /// Returns the phase and its cause, unless the Job runs without an error or has succeeded.
     pub(super) fn obstacle(&self) -> Option<(&'static str, Cause)> {
-        let Some(run) = self.run.as_ref().filter(|_| self.has_store) else {
+        let Some(run) = self.run.as_ref().filter(|_| self.may_run) else {
             return Some((PENDING, self.blocker.clone().unwrap_or_else(starting)));
         };
         match &run.state {
@@ -90,6 +92,8 @@ pub(super) fn wanted(resource: &StorageCluster) -> Wanted {
     let role = role(resource);
     let (is_standby, has_point) = (role.name == Role::Standby, role.last_point.is_some());
     let promotion: Option<&[&str]> = match standby.promote {
+        // The status must first record whether the store becomes a copy.
+        promote if role.copy_of.is_some() != (promote == Some(Promote::Separate)) => None,
         Some(Promote::Planned) if is_standby => Some(&["--planned", "--wait"]),
         Some(Promote::Forced) if has_point && has_followed(resource, standby) => Some(&[]),
         Some(Promote::Separate) if has_point => Some(&["--separate"]),
@@ -129,6 +133,7 @@ fn progress(resource: &StorageCluster, standby: &Standby, follower: &Slot, promo
     let failed = |reason, message: &str| (FAILED, Cause::new(reason, message));
     if role.name == Role::Primary && standby.promote.is_some() {
         return match role.promoted_version {
+            Some(_) if role.copy_of.is_some() => (PROMOTED, Cause::new(PROMOTED, "the store is a separate copy")),
             Some(_) => (PROMOTED, Cause::new(PROMOTED, "the store is a primary; you can remove spec.standby")),
             None => failed("NotStandby", "the store is not a standby: remove spec.standby.promote to let it follow"),
         };
@@ -140,6 +145,9 @@ fn progress(resource: &StorageCluster, standby: &Standby, follower: &Slot, promo
         let message = "the store has had promote: Forced since it became a standby, so the value may be left from an earlier \
                        promotion. To stop the primary of the archive, remove the value, wait for the phase Following, and set it again";
         return failed("PromotionUnconfirmed", message);
+    }
+    if let Some(cause) = promoter.blocker.clone().filter(|cause| cause.reason == DIFFERS) {
+        return (FAILED, cause);
     }
     let obstacle = [follower, promoter].into_iter().filter(|slot| slot.is_wanted).find_map(Slot::obstacle);
     if let Some(obstacle) = obstacle {

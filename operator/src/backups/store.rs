@@ -14,6 +14,7 @@ use crate::security::blocker::Reason;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Store {
     pub(super) name: String,
+    pub(super) alias: Option<String>,
     pub(super) id: String,
     pub(super) image: String,
     pub(super) pull_policy: Option<PullPolicy>,
@@ -42,6 +43,7 @@ impl Store {
         }
         Ok(Self {
             name,
+            alias: resource.spec.alias.clone(),
             id: id.clone(),
             image: image.clone(),
             pull_policy: resource.spec.image_pull_policy,

@@ -13,8 +13,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use annulus_crds::StorageCluster;
+use annulus_crds::security::TlsClients;
 use annulus_crds::standby::{Role, RoleStatus};
+use annulus_crds::{StorageCluster, StorageClusterSpec};
 use kube::ResourceExt;
 
 use crate::queue::Key;
@@ -45,15 +46,24 @@ fn has_name(store: &StorageCluster, key: &Key) -> bool {
 
 /// Returns the store that serves a name.
 pub(crate) fn serving<'a>(stores: &'a [Arc<StorageCluster>], name: &Key) -> Option<&'a Arc<StorageCluster>> {
-    stores.iter().filter(|store| has_name(store, name)).max_by_key(|store| {
+    let named = || stores.iter().filter(|store| has_name(store, name));
+    named().max_by_key(|store| {
         let (role, own) = (role(store), store.name_any());
-        (
-            role.name != Role::Standby,
-            role.promoted_version,
-            own == name.name,
-            Reverse((store.creation_timestamp(), own)),
-        )
+        let has_data = role.copy_of.is_none() && !named().any(|standby| is_recreated(store, standby));
+        let is_open = matches!(role.name, Role::Primary | Role::HandingOver);
+        (has_data, is_open, role.promoted_version, own == name.name, Reverse((store.creation_timestamp(), own)))
     })
+}
+
+/// Whether a store was created without data, after the loss of the primary that this standby has followed. GitOps does that.
+fn is_recreated(store: &StorageCluster, standby: &StorageCluster) -> bool {
+    let (status, primary) = (store.status.as_ref(), role(standby).primary);
+    let is_restored = store.spec.restore.is_some() || status.is_some_and(|status| status.restore.is_some());
+    primary.is_some()
+        && store.creation_timestamp() > standby.creation_timestamp()
+        && status.and_then(|status| status.cluster_id.as_ref()) != primary.as_ref()
+        && role(store) == RoleStatus::default()
+        && !is_restored
 }
 
 /// Returns the names of a store that no other store serves.
@@ -75,6 +85,22 @@ fn other_serving<'a>(
 pub(crate) fn ca_owner(stores: &[Arc<StorageCluster>], store: &StorageCluster) -> Option<Arc<StorageCluster>> {
     let other = |store: &StorageCluster| names(store).iter().find_map(|name| other_serving(stores, store, name));
     other(store).filter(|owner| other(owner).is_none()).cloned()
+}
+
+/// Returns the primary whose applications a promotion would take, and a field in which this store must be like it.
+pub(crate) fn difference(stores: &[Arc<StorageCluster>], store: &StorageCluster) -> Option<(String, &'static str)> {
+    let primary = names(store).iter().find_map(|name| other_serving(stores, store, name))?;
+    let (own, theirs) = (&store.spec, &primary.spec);
+    let requires_tls = |spec: &StorageClusterSpec| spec.tls.clients == Some(TlsClients::Required);
+    let fields = [
+        ("spec.alias", theirs.alias.as_ref().is_some_and(|alias| names(store).iter().all(|it| it.name != *alias))),
+        ("spec.security.clients", own.security.clients < theirs.security.clients),
+        ("spec.tls.clients", requires_tls(theirs) && !requires_tls(own)),
+        ("spec.tls.issuerRef", own.tls.issuer_ref != theirs.tls.issuer_ref),
+        ("spec.networkPolicy", theirs.network_policy.enabled && !own.network_policy.enabled),
+        ("spec.access", own.access != theirs.access),
+    ];
+    fields.into_iter().find(|(_, differs)| *differs).map(|(field, _)| (primary.name_any(), field))
 }
 
 /// Returns whether another store also has this name.
@@ -110,12 +136,43 @@ mod tests {
             (role("Primary", None), role("Primary", Some(5)), "new"),
             (role("Standby", None), role("HandingOver", Some(5)), "new"),
             (role("Primary", Some(9)), role("HandingOver", Some(5)), "old"),
+            (role("Primary", None), json!({"name": "Primary", "promotedVersion": 5, "copyOf": "s3://b/p"}), "old"),
+            (role("HandedOver", None), Value::Null, "new"),
         ] {
             let stores = [store("old", None, &old), store("new", Some("old"), &new)];
             assert_eq!(serving(&stores, &Key::new("shop", "old")).unwrap().name_any(), expected, "{old} {new}");
             let owners = stores.each_ref().map(|it| ca_owner(&stores, it).unwrap_or_else(|| it.clone()).name_any());
             assert_eq!(owners, [expected; 2]);
             assert!(serving(&stores, &Key::new("other", "old")).is_none());
+        }
+    }
+
+    #[test]
+    fn a_primary_that_is_created_again_without_its_data_serves_nothing() {
+        for (id, expected) in [("first", "old"), ("second", "new")] {
+            let mut stores = [
+                store("old", None, &Value::Null),
+                store("new", Some("old"), &json!({"name": "Standby", "primary": "first"})),
+            ];
+            let old = Arc::make_mut(&mut stores[0]);
+            old.metadata.creation_timestamp = serde_json::from_value(json!("2027-01-01T00:00:00Z")).unwrap();
+            old.status.as_mut().unwrap().cluster_id = Some(id.to_owned());
+            assert_eq!(serving(&stores, &Key::new("shop", "old")).unwrap().name_any(), expected);
+        }
+    }
+
+    #[test]
+    fn a_standby_needs_the_alias_and_the_restrictions_of_its_primary() {
+        for (spec, expected) in [
+            (json!({"replicas": 5}), None),
+            (json!({"alias": "new"}), None),
+            (json!({"alias": "first"}), Some("spec.alias")),
+            (json!({"tls": {"clients": "Required"}}), Some("spec.tls.clients")),
+            (json!({"access": {"namespaces": ["team"]}}), Some("spec.access")),
+        ] {
+            let mut stores = [store("old", None, &Value::Null), store("new", Some("old"), &json!({"name": "Standby"}))];
+            Arc::make_mut(&mut stores[0]).spec = serde_json::from_value(spec).unwrap();
+            assert_eq!(difference(&stores, &stores[1]).map(|(_, field)| field), expected);
         }
     }
 

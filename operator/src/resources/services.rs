@@ -1,9 +1,10 @@
 //! Builds the Service for clients and the headless Service for members.
 
+use annulus_crds::annotations;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{ADMIN_PORT, CLIENT_PORT, Facts, PEER_PORT};
+use super::{ADMIN_PORT, CLIENT_PORT, Facts, PEER_PORT, owned};
 
 /// Builds all Services of a store.
 pub fn all(facts: &Facts) -> Vec<Service> {
@@ -12,8 +13,12 @@ pub fn all(facts: &Facts) -> Vec<Service> {
 
 /// Builds a Service that gives clients one address for all ready members.
 pub fn client(facts: &Facts, name: &str) -> Service {
+    let mut metadata = facts.metadata(name.to_owned());
+    // The operator deletes only a Service with this annotation when the alias is removed.
+    metadata.annotations =
+        (name != facts.name).then(|| owned([(annotations::CLUSTER, &format!("{name}.{}", facts.namespace))]));
     Service {
-        metadata: facts.metadata(name.to_owned()),
+        metadata,
         spec: Some(ServiceSpec {
             type_: Some("ClusterIP".to_owned()),
             selector: Some(facts.selector()),

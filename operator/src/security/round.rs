@@ -73,13 +73,6 @@ pub async fn reconcile(context: &Context, state: &State, key: &Key) -> Outcome {
     let request = Request::new(name, namespace, &resource.spec.tls, &mut blockers);
     let request = request.with_alias(resource.spec.alias.as_deref(), namespace);
     let ca_owner = roles::ca_owner(&stores, &resource);
-    if let Some(owner) = ca_owner.as_ref().filter(|owner| owner.spec.tls.issuer_ref != resource.spec.tls.issuer_ref) {
-        let message = format!(
-            "the applications of StorageCluster {} would not trust this store: give both the same spec.tls.issuerRef",
-            Key::of(owner).name
-        );
-        blockers.push(Reason::InvalidSpec.because(message));
-    }
     let mut round = Round {
         context,
         state,

@@ -270,6 +270,7 @@ impl Stores for Nodes {
         let mut state = json!({
             "cluster": self.with_store(|store| store.map.cluster.to_string()), "is_uniform": true, "run": 0, "idle_ms": 0,
             "promoted_version": 0, "version": 0, "bytes": 0, "closed_versions": [], "closed_by": 0, "leaders": [],
+            "is_authenticated": false,
         });
         let role = self.lock().role.clone();
         Box::pin(async move {

@@ -144,7 +144,11 @@ async fn a_planned_promotion_waits_beside_a_follower_without_its_delay() {
     scene.report_point().await;
     assert!(!scene.run_job("follow", None).await.contains("--delay"));
     assert!(scene.run_job("promote", None).await.contains(" --planned --wait "));
-    assert_eq!(scene.reasons(["Following", "Ready"]), ["AwaitingHandOver", "Changing"]);
+    assert_eq!(scene.reasons(["Following", "Ready"]), ["AwaitingHandOver", "Settled"]);
+    scene.change(json!({"paused": true}));
+    scene.until("no promotion waits", |scene| scene.jobs("promote").is_empty()).await;
+    scene.change(json!({"paused": false}));
+    scene.job("promote").await;
     scene.change(json!({"hibernate": true}));
     scene.until("no Job runs", |scene| scene.jobs("follow").is_empty() && scene.jobs("promote").is_empty()).await;
 }
@@ -156,6 +160,7 @@ async fn a_copy_does_not_write_to_the_archive_of_its_primary() {
     scene.report_point().await;
     assert!(scene.end_job("promote", None).await.contains(" --separate "));
     scene.report_role(json!({"role": "primary", "promoted_version": 9})).await;
+    scene.change(json!({"standby": null}));
     scene.skip(86_400).await;
     assert_eq!((scene.role(), scene.jobs("archive").len(), scene.backups().len()), (Role::Primary, 0, 0));
 }
@@ -268,7 +273,11 @@ async fn a_promoted_store_takes_over_the_name_of_its_primary() {
     assert!(policy.rules.contains_key("default/app") && scene.nodes.security().keyspace_rules.len() == 1);
     assert!(policy.service_accounts.audiences.contains(&"annulus.dev/default/old".to_owned()));
 
-    scene.change(json!({"standby": {"promote": "Forced"}}));
+    scene.change(json!({"standby": {"promote": "Forced"}, "access": {"namespaces": ["more"]}}));
+    scene.skip(0).await;
+    assert_eq!((scene.reasons(["Following"]), scene.jobs("promote").len()), (["DiffersFromPrimary".to_owned()], 0));
+    scene.change(json!({"access": null}));
+    scene.job("promote").await;
     scene.report_role(json!({"role": "primary", "promoted_version": 9})).await;
     assert_eq!(selected(&scene), Some((NAME.to_owned(), uid.clone())));
     scene.cluster.remove::<StorageCluster>(NAMESPACE, "old").unwrap();
@@ -281,4 +290,17 @@ async fn a_promoted_store_takes_over_the_name_of_its_primary() {
     scene.change(json!({"alias": null}));
     scene.skip(0).await;
     assert!(selected(&scene).is_none() && !scene.nodes.security().policy().policy.rules.contains_key("default/app"));
+}
+
+#[tokio::test]
+async fn a_reverted_drill_does_not_take_the_applications() {
+    let mut scene = Scene::with_security(json!({"standby": {"from": destination(), "promote": "Separate"}}));
+    create_old(&mut scene).await;
+    scene.job("follow").await;
+    scene.report_point().await;
+    scene.end_job("promote", None).await;
+    scene.change(json!({"alias": "old", "standby": {"promote": null}}));
+    scene.report_role(json!({"role": "primary", "promoted_version": 9})).await;
+    scene.skip(60).await;
+    assert_eq!((scene.role(), &*selected(&scene).unwrap().0), (Role::Primary, "old"));
 }

@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use annulus_crds::annotations;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -64,7 +65,8 @@ fn former_alias(caches: &Caches, facts: &Facts) -> Option<Arc<Service>> {
     caches.services.find(|service| {
         let name = || Key::new(&facts.namespace, service.name_any());
         service.owner_references().iter().any(|owner| owner.uid == facts.uid)
-            && ![&facts.name, &facts.members_service()].contains(&&service.name_any())
+            && service.annotations().get(annotations::CLUSTER)
+                == Some(&format!("{}.{}", service.name_any(), facts.namespace))
             && serving(&caches.clusters.state(), &name()).is_none()
     })
 }

@@ -100,7 +100,8 @@ pub async fn observe(
         faults::assign(&cluster, &mut members, defaults.now_s());
         store(stores, &cluster, &members).await
     };
-    cluster.role = role::read(stores, resource, &cluster, &members, &store).await;
+    cluster.role =
+        role::read(stores, resource, &cluster, &members, &store).await.map(|it| role::with_promotion(it, resource));
     cluster.service_names = served_names(&caches.clusters.state(), resource).into_iter().map(|it| it.name).collect();
     cluster.grown_bytes = grown_bytes(&members);
     cluster.has_default_requests = (members.is_empty() && !cluster.was_made)

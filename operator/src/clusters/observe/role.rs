@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use annulus_api::role::{self as api, RoleState};
 use annulus_crds::StorageCluster;
-use annulus_crds::standby::{Role, RoleStatus};
+use annulus_crds::standby::{Promote, Role, RoleStatus, Standby};
 use k8s_openapi::jiff::Timestamp;
 use tokio::time::timeout;
 
@@ -37,14 +37,13 @@ pub(super) async fn read(
     };
     let at = addresses(cluster, members, Some(view));
     let request = async {
-        // One partition is enough for a store that was a primary, and still is one.
-        if before.as_ref().is_none_or(|before| before.name == Role::Primary) {
-            let state = stores.role(at.clone(), true).await.ok()?;
-            if state.role == api::Role::Primary {
-                return Some(state);
-            }
+        // One partition is enough while nothing changes.
+        let (first, known) = (stores.role(at.clone(), true).await.ok()?, before.clone().unwrap_or_default());
+        if (name(first.role), promoted_version(&first)) == (known.name, known.promoted_version) {
+            return Some(first);
         }
-        stores.role(at, false).await.ok()
+        // One closed partition is enough to know that a switchover has begun.
+        stores.role(at, false).await.ok().or(Some(first).filter(|first| first.role == api::Role::HandingOver))
     };
     match timeout(TIMEOUT, request).await {
         Ok(Some(state)) if state.cluster.0 == cluster.id => updated(before, &state),
@@ -52,34 +51,51 @@ pub(super) async fn read(
     }
 }
 
-fn updated(before: Option<RoleStatus>, state: &RoleState) -> Option<RoleStatus> {
-    let promoted_version = i64::try_from(state.promoted_version).ok().filter(|version| *version > 0);
-    let known = before.clone().unwrap_or_default();
-    let name = match state.role {
-        // A new store is empty and closed until its follower starts. Only a promotion makes a standby a primary.
-        api::Role::Primary if known.name == Role::Standby && promoted_version <= known.promoted_version => {
-            Role::Standby
-        }
+fn name(role: api::Role) -> Role {
+    match role {
         api::Role::Primary => Role::Primary,
         api::Role::Standby => Role::Standby,
         api::Role::HandingOver => Role::HandingOver,
-        // The archiver must run until it has closed all partitions.
-        _ if !state.is_uniform => return before,
         api::Role::HandedOver => Role::HandedOver,
         api::Role::Replaced => Role::Replaced,
+    }
+}
+
+fn promoted_version(state: &RoleState) -> Option<i64> {
+    i64::try_from(state.promoted_version).ok().filter(|version| *version > 0)
+}
+
+fn updated(before: Option<RoleStatus>, state: &RoleState) -> Option<RoleStatus> {
+    let known = before.clone().unwrap_or_default();
+    let name = match name(state.role) {
+        // A new store is empty and closed until its follower starts. Only a promotion makes a standby a primary.
+        Role::Primary if known.name == Role::Standby && promoted_version(state) <= known.promoted_version => {
+            Role::Standby
+        }
+        // The archiver must run until it has closed all partitions.
+        Role::HandedOver | Role::Replaced if !state.is_uniform => return before,
+        name => name,
     };
     let point = state.point.as_ref().filter(|_| name == Role::Standby);
     let time = point.and_then(|point| Timestamp::from_second(i64::try_from(point.time_ms / 1000).ok()?).ok());
+    // A promotion that has reached only some partitions does not count yet.
+    let keeps_version = name == Role::Standby && before.is_some();
     Some(RoleStatus {
         name,
         primary: point.map(|point| point.store.0.to_string()),
         last_point: time.map(|time| time.to_string()),
         lag_seconds: time.and(known.lag_seconds),
-        // A promotion that has reached only some partitions does not count yet.
-        promoted_version: if name == Role::Standby && before.is_some() {
-            known.promoted_version
-        } else {
-            promoted_version
-        },
+        promoted_version: if keeps_version { known.promoted_version } else { promoted_version(state) },
+        copy_of: known.copy_of.filter(|_| name != Role::Standby || known.name == Role::Standby),
     })
+}
+
+/// Records the kind of a promotion before its Job starts. The store does not report it, and the spec can be reverted.
+pub(super) fn with_promotion(mut role: RoleStatus, resource: &StorageCluster) -> RoleStatus {
+    if let Some(Standby { from, promote: Some(promote), .. }) = &resource.spec.standby
+        && role.name == Role::Standby
+    {
+        role.copy_of = (*promote == Promote::Separate).then(|| from.name());
+    }
+    role
 }

@@ -107,7 +107,8 @@ fn ready(observed: &Observed, available: &Finding, status: &StorageClusterStatus
 fn is_changing_role(observed: &Observed, status: &StorageClusterStatus) -> bool {
     let Cluster { spec, generation, .. } = &observed.cluster;
     let standby = status.standby.as_ref().filter(|standby| standby.observed_generation >= *generation);
-    let is_settled = standby.is_some_and(|standby| matches!(&*standby.reason, "UpToDate" | PROMOTED));
+    let is_settled =
+        standby.is_some_and(|standby| matches!(&*standby.reason, "UpToDate" | "AwaitingHandOver" | PROMOTED));
     spec.hand_over.is_some() || (spec.standby.is_some() && !is_settled)
 }
 
@@ -121,12 +122,21 @@ fn following(observed: &Observed, before: &StorageClusterStatus) -> Option<Findi
 /// Describes a store whose members work.
 fn serving(cluster: &Cluster) -> (bool, &'static str, String) {
     let (holds, reason, message) = match cluster.role.as_ref().map_or(Role::Primary, |role| role.name) {
+        Role::Primary if !cluster.service_names.contains(&cluster.name) => (
+            false,
+            "Superseded",
+            "a store with this name in its spec.alias has the data, and serves the applications: delete this store",
+        ),
         Role::Primary => (true, "Serving", "every partition has a quorum"),
         Role::Standby if cluster.awaits_first_copy() => {
             (false, "FirstCopy", "the standby has no complete point yet; see spec.standby and status.standby")
         }
         Role::Standby => (true, "Standby", "every partition has a quorum; a standby serves only stale reads"),
-        Role::HandingOver => (false, "HandingOver", "the store rejects writes for a switchover; see status.handOver"),
+        Role::HandingOver => (
+            false,
+            "HandingOver",
+            "the store rejects writes for a switchover; see status.handOver, or docs/troubleshooting.md#handover",
+        ),
         Role::HandedOver => {
             (false, HANDED_OVER, "its standby has become the primary: delete the store, or let it follow")
         }
