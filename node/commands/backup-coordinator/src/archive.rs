@@ -130,6 +130,7 @@ pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due, periods: &Pe
             role.changed().await;
         }
         role.check_not_copy().await?;
+        writer.repository.keep_header().await?;
         let moment = writer.dated(writer.store.admin.create_moment(MOMENT_LEASE)).await?;
         let (id, attempted_ms) = (time_name(moment.time_ms), Cell::new(moment.time_ms));
         let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
@@ -202,6 +203,7 @@ impl Chain<'_> {
     /// Returns false if the clocks were set back.
     async fn write_next_mark(&self) -> Result<bool, Error> {
         let Writer { store, repository, .. } = self.writer;
+        repository.keep_header().await?;
         let (since, number) = (Rc::clone(&self.last.borrow().moment), self.last.borrow().number + 1);
         let (mut moment, at) = (self.writer.dated(store.admin.create_moment(MOMENT_LEASE)).await?, Instant::now());
         if moment.time_ms + MAX_SETBACK_MS < self.attempted_ms.get() {

@@ -77,6 +77,12 @@ pub(crate) fn with_keyspaces(header: &[u8]) -> Option<Bytes> {
     Some(header.into())
 }
 
+/// Whether two headers differ at most in their version.
+pub(crate) fn has_same_keys(one: &Bytes, other: &Bytes) -> bool {
+    let raised = |header: &Bytes| with_keyspaces(header).unwrap_or_else(|| header.clone());
+    one == other || *other == raised(one) || *one == raised(other)
+}
+
 /// Checks a header and the user's key.
 pub(crate) fn decode(storage: &Storage, header: &[u8], key: Option<&[u8]>) -> Result<Keys, Error> {
     let url = storage.url.clone();

@@ -32,6 +32,8 @@ const DESCRIPTION_READ_BYTES: u64 = 1024 * 1024;
 pub struct Repository {
     pub(crate) storage: Arc<Storage>,
     pub(crate) keys: Arc<Keys>,
+    /// The header from which the keys are derived.
+    header: Bytes,
     /// The header that must be stored before the first keyspace.
     newer_header: Arc<Mutex<Option<Bytes>>>,
 }
@@ -78,7 +80,23 @@ impl Repository {
             storage.size(HEADER).await?;
         }
         let newer_header = Arc::new(Mutex::new(header::with_keyspaces(&stored)));
-        Ok(Self { keys: Arc::new(keys), storage: Arc::new(storage), newer_header })
+        Ok(Self { keys: Arc::new(keys), storage: Arc::new(storage), header: stored, newer_header })
+    }
+
+    /// Stores the header again if it was deleted, and fails if it was replaced. Otherwise a writer that runs for a long time would
+    /// store objects that nobody can read.
+    pub async fn keep_header(&self) -> Result<(), Error> {
+        let mut stored = self.storage.get(HEADER, 0..MAX_HEADER_BYTES).await?;
+        if stored.is_none() {
+            *self.newer_header.lock().await = header::with_keyspaces(&self.header);
+            self.storage.put_if_absent(HEADER, self.header.clone()).await?;
+            stored = self.storage.get(HEADER, 0..MAX_HEADER_BYTES).await?;
+        }
+        if stored.is_some_and(|(stored, _)| header::has_same_keys(&stored, &self.header)) {
+            return Ok(());
+        }
+        let object = self.storage.url_of(HEADER);
+        Err(Error::Invalid(format!("{object} was replaced while this command ran; start the command again")))
     }
 
     /// Raises the format version if the moment has keyspaces, so that older releases ask for a newer one.

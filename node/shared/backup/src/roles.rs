@@ -86,6 +86,10 @@ impl RoleLog {
     pub async fn refresh(&mut self) -> Result<(), Error> {
         let objects = self.repository.storage.list(ROLES).await?;
         let last = objects.iter().filter_map(|object| names::parse_role(&object.name)).max().unwrap_or_default();
+        // The log was deleted, so the next writer starts with a number that this process has already read.
+        if last < self.entries.len() as u64 {
+            self.entries.clear();
+        }
         while (self.entries.len() as u64) < last {
             self.read_next().await?;
         }

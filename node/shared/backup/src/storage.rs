@@ -247,7 +247,7 @@ impl Storage {
         result.map_err(|error| failure::of_folder(self.url_of(name), &error))
     }
 
-    fn url_of(&self, name: &str) -> String {
+    pub(crate) fn url_of(&self, name: &str) -> String {
         format!("{}/{name}", self.url.trim_end_matches('/'))
     }
 }

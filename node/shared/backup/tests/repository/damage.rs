@@ -168,3 +168,16 @@ async fn a_newer_format_is_not_reported_as_damage() {
     fs::write(place.folder.join("repository"), [header, hash.as_ref()].concat()).unwrap();
     assert!(matches!(verify(&place).await, Err(Error::NewerFormat { version: 3, .. })));
 }
+
+#[tokio::test]
+async fn a_writer_restores_a_deleted_header_and_rejects_another_one() {
+    let place = Place::folder(Some(KEY));
+    let (store, repository) = (write_small(&place).await, place.open().await);
+    fs::remove_file(place.folder.join("repository")).unwrap();
+    repository.keep_header().await.unwrap();
+    assert_restores(&place.open().await, &store).await;
+
+    fs::remove_dir_all(&place.folder).unwrap();
+    place.open().await;
+    assert!(repository.keep_header().await.unwrap_err().to_string().contains("was replaced"));
+}
