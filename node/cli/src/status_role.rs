@@ -32,11 +32,13 @@ pub(crate) fn line(state: &RoleState) -> Option<String> {
 pub(crate) fn check(state: &RoleState) -> Result<(), Failure> {
     let reason = match state.role {
         Role::Primary | Role::Standby => return Ok(()),
-        Role::HandingOver => "it hands over. Promote its standby, or run `annulus standby hand-over --cancel`.",
+        Role::HandingOver => "it hands over. Promote its standby, or run `annulus standby hand-over URL --cancel`.",
         Role::HandedOver => {
-            "it has handed over to its standby. `annulus standby follow` makes it a standby of that store."
+            "it has handed over to its standby. `annulus standby follow URL` makes it a standby of that store."
         }
-        Role::Replaced => "its standby was promoted without its last writes.",
+        Role::Replaced => {
+            "its standby was promoted without its last writes. Back them up to another URL, then run `annulus standby follow URL`."
+        }
     };
     Err(Failure::Unavailable(format!("the store rejects writes, because {reason}")).see("not-primary"))
 }

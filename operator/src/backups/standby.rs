@@ -22,11 +22,12 @@ use crate::custom_resources::roles::role;
 /// Reason why a standby with an alias is not promoted.
 pub(super) const DIFFERS: &str = "DiffersFromPrimary";
 /// The flags in the errors of the commands, and the fields that replace them.
-const FIELDS: [(&str, &str); 5] = [
+const FIELDS: [(&str, &str); 6] = [
     ("pass --discard-writes ", "set spec.standby.discardWrites: "),
     ("pass --store ", "set spec.standby.store: "),
     ("pass its id with --store", "set spec.standby.store to its id"),
     ("--store", "spec.standby.store"),
+    ("promote with --separate", "set spec.standby.promote: Separate"),
     ("--key-file", "encryptionSecret"),
 ];
 

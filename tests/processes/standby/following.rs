@@ -69,7 +69,6 @@ async fn a_standby_serves_only_stale_reads() {
     fill(&client(&primary), 3, 10).await;
     Etcd::at(&primary.address(0)).put("row", "1").await.unwrap();
     archive.check(&primary, "backup create", "", 0, "uploaded");
-    archive.check(&primary, "standby follow", "", 1, "may have writes that the archive lacks");
     let _follower = archive.follower(&standby, "");
     until_followed(&primary, &standby).await;
 
@@ -172,10 +171,11 @@ async fn a_delayed_standby_can_become_a_separate_copy() {
     let keys = client(&primary);
     fill(&keys, 20, 10).await;
     let archiver = archive.archiver(&primary, "");
-    let follower = archive.follower(&standby, "--delay 1s");
+    let follower = archive.follower(&standby, "--delay 1h");
     until_followed(&primary, &standby).await;
     drop(follower);
     let (before, follower) = (content(&primary).await, archive.follower(&standby, "--delay 1h"));
+    follower.until_logged("continues after its point").await;
     keys.delete_some("data/", None).await.unwrap();
     let point = status(&standby).await["role"]["point"].take();
     until("the archive has the mistake", WAIT_LIMIT, async || {

@@ -5,6 +5,7 @@ mod bank;
 mod faults;
 mod following;
 mod manual;
+mod mistakes;
 mod policies;
 mod scene;
 mod switchovers;

@@ -168,7 +168,7 @@ async fn only_the_archive_of_a_switchover_can_cancel_it() {
     earlier.check(&primary, "standby hand-over", "--cancel", 0, "accepts writes again");
     current.check(&primary, "standby hand-over", "--yes", 0, "has all writes");
     for options in ["--cancel", "--yes"] {
-        earlier.check(&primary, "standby hand-over", options, 1, "use the URL of that switchover");
+        earlier.check(&primary, "standby hand-over", options, 1, "the URL that `hand-over` had");
     }
     earlier.check(&primary, "standby follow", "", 1, "may have writes that the archive lacks");
     current.check(&primary, "standby hand-over", "--cancel", 0, "accepts writes again");

@@ -60,7 +60,11 @@ pub(super) fn text(event: Event<'_>) -> String {
         Event::PrefixUnfinished { keys } => {
             format!("the restore has stopped after {}; correct the cause, then repeat it", output::keys(keys))
         }
-        Event::NoPointYet => "the archive has no point of a primary yet, or none that is as old as the delay; waiting".to_owned(),
+        Event::NoPointYet => "the archive has no point of a primary yet; waiting".to_owned(),
+        Event::Resuming { time_ms, is_continued } => {
+            let warning = if is_continued { "" } else { "; warning: that point is not from this archive, so check the URL" };
+            format!("the standby continues after its point of {}{warning}", format_time(time_ms))
+        }
         Event::Comparing { backup, cause, is_empty } => comparison_text(backup, cause, is_empty),
         Event::Following { time_ms } => format!("the standby has the point of {}; following the archive", format_time(time_ms)),
         Event::FollowFailed(error) => format!("the standby keeps its last point; retrying: {}", failure(error)),

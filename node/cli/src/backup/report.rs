@@ -17,7 +17,9 @@ pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
     match error {
         Store(error) => error.into(),
         Repository(error) => repository_failure(error),
-        OtherStore { .. } | SeveralStores(_) | OtherPrimary(_) | OtherArchive(_) => Failure::Usage(error.to_string()),
+        OtherStore { .. } | SeveralStores(_) | OtherPrimary(_) | OtherArchive(_) | NotFollowed(_) | OwnArchive => {
+            Failure::Usage(error.to_string())
+        }
         InvalidPartitions | StoreTooOld | KeyspaceReplaced => Failure::Refused(error.to_string()),
         StandbyFull => Failure::Unavailable(error.to_string()).see("disk-full"),
         NoStandbys

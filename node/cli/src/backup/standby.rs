@@ -110,6 +110,10 @@ async fn promote(arguments: &args::Promote) -> Result<Report, Failure> {
             );
             None
         }
+        Err(error) if !separate => {
+            eprintln!("annulus: if the archive is lost, stop the primary, and promote with --separate");
+            return Err(error);
+        }
         opened => Some(opened?),
     };
     let wish = Wish { is_separate: separate, is_latest: latest, needs_hand_over: planned };
@@ -189,7 +193,7 @@ async fn hand_over(arguments: &args::HandOver) -> Result<Report, Failure> {
     open::repository(&arguments.storage).await?;
     let (location, store) = (open::location(&arguments.storage)?, open::store(&arguments.store).await?);
     let writer = Writer::open(store, location, false, Box::new(Stderr)).await.map_err(failure)?;
-    let switchover = HandOver::new(&writer).await.map_err(failure)?;
+    let mut switchover = HandOver::new(&writer).await.map_err(failure)?;
     if arguments.cancel {
         let cancelled = switchover.cancel().await.map_err(failure)?;
         let line = if cancelled {
@@ -199,11 +203,17 @@ async fn hand_over(arguments: &args::HandOver) -> Result<Report, Failure> {
         };
         return Ok(Report { json: json!({"cancelled": cancelled}), lines: vec![line.to_owned()] });
     }
+    if !arguments.yes && !switchover.has_archiver().await.map_err(failure)? {
+        eprintln!(
+            "annulus: warning: no archiver writes to this URL, so check that the standby follows it. The store has no writes \
+             while this command writes a full backup."
+        );
+    }
     ask(&format!("Stop all writes of the store {} until its standby is promoted?", switchover.store()), arguments.yes)?;
     let done = switchover.run().await.map_err(failure)?;
     let time = format_time(done.time_ms);
     let line = format!(
-        "the point of {time} has all writes; now run `annulus standby promote --planned` at the standby, or add --cancel here"
+        "the point of {time} has all writes; now run `annulus standby promote --planned` with this URL at the standby, or add --cancel here"
     );
     Ok(Report { json: json!({"time": time, "locks": done.locks}), lines: vec![line] })
 }

@@ -37,8 +37,8 @@ pub enum Error {
     #[error("the archive has backups of the stores {0}; choose the primary with --store. Nothing was changed.")]
     SeveralStores(String),
     #[error(
-        "the standby follows the store {primary}, but the archive also has backups of {others}; give each store its own URL, \
-         or pass --store {primary}. The standby keeps its last point."
+        "the standby follows the store {primary}, but the archive has backups of {others}; check the URL. If they share it, \
+         give each store its own URL, or pass --store {primary}. The standby keeps its last point."
     )]
     ForeignStore { primary: String, others: String },
     #[error("the standby follows the store {0}; pass its id with --store, or use a new standby. Nothing was changed.")]
@@ -57,10 +57,19 @@ pub enum Error {
         "the standby has no complete point yet; let `annulus standby follow` finish its first copy. Nothing was changed."
     )]
     FirstCopyUnfinished,
+    #[error(
+        "the store is the primary of this archive, so it can't follow it; choose another store or URL. Nothing was changed."
+    )]
+    OwnArchive,
+    #[error(
+        "the standby's point is not from this archive, so the primary {0} may never see a promotion here; use the URL that the \
+         standby follows. If that archive is lost, stop the primary, and promote with --separate. Nothing was changed."
+    )]
+    NotFollowed(String),
     #[error("the archive has no backup of the primary {0}; use the URL that the standby follows. Nothing was changed.")]
     OtherArchive(String),
     #[error(
-        "the primary has not handed over, or has cancelled; run `annulus standby hand-over` there. The store is still a standby."
+        "the primary has not handed over, or has cancelled; run `annulus standby hand-over` there, with this URL. The store is still a standby."
     )]
     NoHandOver,
     #[error("the archive no longer has the point of {}; check it with `annulus backup verify`. The store is still a standby.", format_time(*.time_ms))]
@@ -68,7 +77,7 @@ pub enum Error {
     #[error("the store {successor} was promoted, and is the primary of this archive; use that store")]
     AlreadyReplaced { successor: String },
     #[error(
-        "the store is closed for a switchover that this archive does not have; use the URL of that switchover. Nothing was changed."
+        "the store is closed for a switchover that this archive does not have; repeat this with the URL that `hand-over` had. Nothing was changed."
     )]
     OtherSwitchover,
     #[error(

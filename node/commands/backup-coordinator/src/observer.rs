@@ -63,6 +63,8 @@ pub enum Event<'a> {
     PrefixUnfinished { keys: u64 },
     /// The archive has no point for the first copy of a standby.
     NoPointYet,
+    /// A follower has started at a standby that has a point. Without `is_continued`, the URL is probably wrong.
+    Resuming { time_ms: u64, is_continued: bool },
     /// A standby needs a full backup. Unless it is empty, only the differences are written.
     Comparing { backup: &'a Backup, cause: Cause, is_empty: bool },
     /// A standby has reached the point of a full backup.

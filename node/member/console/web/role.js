@@ -13,7 +13,7 @@ const CLOSED = {
   'handing-over': {
     level: 'warn',
     text: 'This store hands over to its standby, and rejects writes.',
-    detail: 'Promote the standby, or run `annulus standby hand-over --cancel`.',
+    detail: 'Promote the standby, or run `annulus standby hand-over URL --cancel`.',
   },
   'handed-over': {
     level: 'warn',

@@ -162,6 +162,25 @@ impl Tail {
         self.backups.iter().any(|backup| backup.moment.store == store && backup.chain.is_some())
     }
 
+    /// Whether a standby at this point follows this archive: it has the point's chain, or something later that replaces it.
+    /// Backups at another URL of the same store have no such chain.
+    pub async fn continues(&self, position: &Position) -> Result<bool, Error> {
+        let has_chain = !position.chain.is_empty();
+        let is_source = |backup: &Backup| match &backup.chain {
+            Some(place) if place.chain == position.chain => true,
+            None if has_chain => false,
+            _ => backup.moment.time_ms >= position.time_ms,
+        };
+        Ok(self.backups.iter().any(|backup| backup.moment.store == position.store && is_source(backup))
+            || has_chain && !self.marks_from(position).await?.is_empty())
+    }
+
+    /// Returns the Unix time of a store's oldest backup above a version.
+    pub fn oldest_time_ms(&self, store: &str, version: u64) -> Option<u64> {
+        let moments = self.backups.iter().map(|backup| &backup.moment);
+        moments.filter(|it| it.store == store && it.highest_version() > version).map(|it| it.time_ms).min()
+    }
+
     /// Returns the moment of a store's newest point. This lists all marks.
     pub async fn newest(&mut self, store: &str) -> Result<Moment, Error> {
         let point = self.repository.resolve_in(Some(store), &Target::Latest).await?;

@@ -39,7 +39,7 @@ pub struct Options<'a> {
     pub store: Option<&'a str>,
     /// Whether a promotion follows. Other stores are then ignored, and no chain is waited for.
     pub is_for_promotion: bool,
-    /// Only points of at least this age are applied.
+    /// Only points of at least this age are applied, except for the first one.
     pub delay: Duration,
     /// Lets a store become a standby although it has writes that the archive may lack. It is the store's `promoted_version`, so
     /// that it does not apply to the writes after a later promotion.
@@ -94,6 +94,10 @@ impl<'a> Follower<'a> {
                 self.log.refresh().await?;
                 if self.is_promoted(&state, was_standby).await? {
                     return Ok(None);
+                }
+                if let Some(point) = state.point.as_ref().filter(|_| !was_standby && self.own_run == 0) {
+                    let is_continued = self.continues(point).await?;
+                    self.observer.notify(Event::Resuming { time_ms: point.time_ms, is_continued });
                 }
                 was_standby |= state.point.is_some();
                 let progress = self.advance(&state, !is_checked).await?;
@@ -172,7 +176,9 @@ impl<'a> Follower<'a> {
     pub(super) async fn advance(&mut self, state: &RoleState, settles: bool) -> Result<Progress, Error> {
         if state.role != Role::Standby {
             close_if_replaced(self.admin, &self.log, state).await?;
-            self.check_entry(&role::read(self.admin, false).await?, None)?;
+            let state = role::read(self.admin, false).await?;
+            self.check_not_own_archive(&state).await?;
+            self.check_entry(&state, None)?;
         }
         let cause = self.cause.as_ref().filter(|(point, _)| *point == state.point).map(|(_, cause)| *cause);
         let advance = self.find(state, cause).await;
@@ -221,6 +227,9 @@ impl<'a> Follower<'a> {
             !has_chain || cause.is_some() || self.options.is_for_promotion || has_chain_ended || is_handed_over;
         // A former primary must not return to the time before its own promotion.
         let outdated_version = self.own_promotion(state).map_or(0, |promotion| promotion.version);
+        // Until the archive is as old as the delay, its oldest backup protects against all mistakes that it can.
+        let oldest_ms = self.tail.oldest_time_ms(&store, outdated_version).filter(|_| after.is_none());
+        let until_ms = until_ms.max(oldest_ms.unwrap_or_default());
         let wanted = Wanted { store: &store, after: after.as_ref(), outdated_version, until_ms, leaves_chain };
         Ok(match cause {
             Some(cause) => self.tail.full(wanted, cause).await?,
@@ -236,10 +245,17 @@ impl<'a> Follower<'a> {
         Ok(is_found)
     }
 
-    /// Whether the repository has a backup of this store.
-    pub(super) async fn has_store(&mut self, store: &str) -> Result<bool, Error> {
+    /// Whether a standby at this point follows this repository.
+    pub(super) async fn continues(&mut self, point: &StandbyPoint) -> Result<bool, Error> {
         self.tail.refresh().await?;
-        Ok(self.tail.stores(&self.log).contains_key(store))
+        Ok(self.tail.continues(&position(point)).await?)
+    }
+
+    async fn check_not_own_archive(&mut self, state: &RoleState) -> Result<(), Error> {
+        self.tail.refresh().await?;
+        let (own, stores) = (state.cluster.0.to_string(), self.tail.stores(&self.log));
+        let current = stores.iter().filter(|(_, is_replaced)| !**is_replaced).map(|(id, _)| *id);
+        if state.role == Role::Primary && current.eq([own.as_str()]) { Err(Error::OwnArchive) } else { Ok(()) }
     }
 
     /// Fails if the standby is open, and its primary required authentication at the standby's point. With `includes_newest`, it
@@ -287,11 +303,16 @@ impl<'a> Follower<'a> {
             wanted = if entry.time_ms <= until_ms { store } else { wanted };
         }
         current.remove(after.store.as_str());
+        // The option stays the same after a promotion, so it can name an earlier or a later primary.
+        let promoted = self.log.promotions().flat_map(|(entry, promotion)| [&entry.store, &promotion.successor]);
+        let is_known = promoted.chain([&after.store]).any(|id| is_chosen(id));
         match self.options.store {
             None if !current.is_empty() && !self.options.is_for_promotion => {
                 Err(Error::ForeignStore { primary: store.to_owned(), others: list(&current) })
             }
-            Some(_) if current.iter().any(|id| is_chosen(id)) => Err(Error::OtherPrimary(store.to_owned())),
+            Some(_) if !is_known || current.iter().any(|id| is_chosen(id)) => {
+                Err(Error::OtherPrimary(store.to_owned()))
+            }
             _ => Ok(Some(wanted.to_owned())),
         }
     }

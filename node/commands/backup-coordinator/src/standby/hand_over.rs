@@ -80,17 +80,21 @@ impl<'a> HandOver<'a> {
         &self.id
     }
 
+    /// Whether an archiver of the store writes to the repository.
+    pub async fn has_archiver(&mut self) -> Result<bool, Error> {
+        let is_recent = |newest: Moment| newest.time_ms + MAX_INTERVAL_MS > now_ms();
+        Ok(self.tail.has_chain(&self.id)
+            && !self.writer.store.admin.moments().await?.is_empty()
+            && self.tail.newest(&self.id).await.is_ok_and(is_recent))
+    }
+
     /// Closes the store, and archives its last point.
     pub async fn run(mut self) -> Result<HandedOver, Error> {
-        let admin = &self.writer.store.admin;
         if let (Role::HandingOver, Some(&RoleEvent::HandOver { point_ms, .. })) = (self.state.role, self.last_event()) {
             return Ok(HandedOver { time_ms: point_ms, locks: None });
         }
         // The search for the newest point lists all marks, so it precedes the time without writes.
-        let is_recent = |newest: Moment| newest.time_ms + MAX_INTERVAL_MS > now_ms();
-        let has_archiver = self.tail.has_chain(&self.id)
-            && !admin.moments().await?.is_empty()
-            && self.tail.newest(&self.id).await.is_ok_and(is_recent);
+        let has_archiver = self.has_archiver().await?;
         let mut run = self.claim().await?;
         self.append(RoleEvent::Closing { run: run.number }, &[]).await?;
         run.step(Step::HandingOver).await?;

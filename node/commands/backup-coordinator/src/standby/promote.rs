@@ -110,8 +110,8 @@ impl<'a> Promoter<'a> {
         plan.is_closing =
             log.last_of(&plan.primary).is_some_and(|(_, entry)| matches!(entry.event, RoleEvent::Closing { .. }));
         // The entry must be in the repository that the primary reads.
-        if !self.wish.is_separate && !follower.has_store(&plan.primary).await? {
-            return Err(Error::OtherArchive(plan.primary));
+        if !self.wish.is_separate && !follower.continues(point).await? {
+            return Err(Error::NotFollowed(plan.primary));
         }
         match follower.check_not_more_open(&state, true).await {
             Err(Error::Repository(_)) if self.wish.is_separate => {}

@@ -79,7 +79,7 @@ fn not_primary(reason: Reason) -> Problem {
             return Problem::temporary(Kind::Standby, detail);
         }
         Reason::HandingOver => {
-            "it hands over to its standby; use that store after its promotion, or run `annulus standby hand-over --cancel`"
+            "it hands over to its standby; use that store after its promotion, or run `annulus standby hand-over URL --cancel`"
         }
         Reason::HandedOver => "it has handed over to its standby; use that store",
         Reason::Replaced => "its standby was promoted without its last writes; use that store",
