@@ -1,5 +1,6 @@
 //! A namespace for one test. If the test fails, its objects and logs are printed.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use annulus_harness::print_note;
@@ -18,7 +19,7 @@ const DUMP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A test namespace in a cluster that runs the operator.
 pub(crate) struct Scenario {
-    pub(crate) kubernetes: Kubernetes,
+    pub(crate) kubernetes: Arc<Kubernetes>,
     pub(crate) namespace: String,
     /// Additional namespaces, which are deleted with it.
     others: Vec<String>,
@@ -29,11 +30,20 @@ impl Scenario {
     /// Installs the operator and creates an empty namespace. Returns `None` if there is no cluster.
     pub(crate) async fn begin(name: &str) -> Option<Self> {
         let kubernetes = Kubernetes::connect().await?;
+        kubernetes.install(&[]).await;
+        Some(Self::new(Arc::new(kubernetes), name).await)
+    }
+
+    /// Returns a second scenario of the same test.
+    pub(crate) async fn beside(&self, name: &str) -> Self {
+        Self::new(Arc::clone(&self.kubernetes), name).await
+    }
+
+    async fn new(kubernetes: Arc<Kubernetes>, name: &str) -> Self {
         let scenario =
             Self { kubernetes, namespace: format!("annulus-e2e-{name}"), others: Vec::new(), began: Instant::now() };
-        scenario.kubernetes.install(&[]).await;
         scenario.create_namespace(&scenario.namespace).await;
-        Some(scenario)
+        scenario
     }
 
     /// Creates an additional namespace, and returns its name.

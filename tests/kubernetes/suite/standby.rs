@@ -72,7 +72,7 @@ async fn applications_follow_a_switchover_and_the_way_back() {
 async fn a_keyspace_survives_the_loss_of_its_primary_and_its_volumes() {
     let Some(mut west) = Scenario::begin("standby-west").await else { return };
     let namespaces = [west.add_namespace("a").await, west.add_namespace("b").await];
-    let east = Scenario::begin("standby-east").await.expect("there is a cluster");
+    let east = west.beside("standby-east").await;
     let (primary, standby) = (east.cluster("demo"), west.cluster("demo-2"));
     start_s3(&west).await;
     create_secrets(&east, &format!("s3.{}", west.namespace)).await;
