@@ -84,7 +84,7 @@ impl Repository {
     }
 
     /// Stores the header again if it was deleted, and fails if it was replaced. Otherwise a writer that runs for a long time would
-    /// store objects that nobody can read.
+    /// store unreadable objects.
     pub async fn keep_header(&self) -> Result<(), Error> {
         let mut stored = self.storage.get(HEADER, 0..MAX_HEADER_BYTES).await?;
         if stored.is_none() {
