@@ -89,7 +89,7 @@ def standby(point_s: int, delay_s: int) -> list[Series]:
 
 
 def first_copy(failing_minutes: int) -> list[Series]:
-    return [operator("standby_following", 0, 0), Series("annulus_operator_standby_failing", STORE, 0, 1, failing_minutes)]
+    return [operator("standby_following", None, 0), Series("annulus_operator_standby_failing", STORE, 0, 1, failing_minutes)]
 
 
 def member_up(pod: str, faulty: int) -> Series:
@@ -146,8 +146,8 @@ CASES = [
     Case("AnnulusStandbyBehind", 41, standby(0, HOUR)),
     Case("AnnulusStandbyBehind", None, standby(0, 4 * HOUR) + first_copy(FAULT_MINUTES)),
     Case("AnnulusStandbyBehind", 20, first_copy(FAULT_MINUTES)),
-    # A long first copy continues after a failure.
-    Case("AnnulusStandbyBehind", None, first_copy(3)),
+    # A first copy continues after a failure, but does not end.
+    Case("AnnulusStandbyBehind", 65, first_copy(3)),
     Case(
         "AnnulusKeyspaceNearlyFull",
         5,

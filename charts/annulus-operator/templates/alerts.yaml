@@ -176,13 +176,13 @@ spec:
         {{- include "annulus-operator.alertHelp" (list . "AnnulusBackupsUnverified" "Some backups are damaged or can't be read. Run `kubectl describe storagebackupschedule {{ $labels.schedule }} --namespace {{ $labels.namespace }}` to see the objects.") | nindent 8 }}
     # The second part is for a store without a point. The ranges bridge the time in which the operator retries.
     - alert: AnnulusStandbyBehind
-      expr: (time() - max by (namespace, cluster) (annulus_operator_standby_point_timestamp_seconds) - max by (namespace, cluster) (annulus_operator_standby_delay_seconds) > {{ int .Values.metrics.alerts.standbyLagSeconds }}) or (max by (namespace, cluster) (max_over_time(annulus_operator_standby_failing[10m])) == 1 and max by (namespace, cluster) (max_over_time(annulus_operator_standby_failing[10m] offset 15m)) == 1 and max by (namespace, cluster) (annulus_operator_standby_following) == 0 unless max by (namespace, cluster) (annulus_operator_standby_point_timestamp_seconds))
+      expr: (time() - max by (namespace, cluster) (annulus_operator_standby_point_timestamp_seconds) - max by (namespace, cluster) (annulus_operator_standby_delay_seconds) > {{ int .Values.metrics.alerts.standbyLagSeconds }}) or (((max by (namespace, cluster) (max_over_time(annulus_operator_standby_failing[10m])) == 1 and max by (namespace, cluster) (max_over_time(annulus_operator_standby_failing[10m] offset 15m)) == 1) or max by (namespace, cluster) (annulus_operator_standby_following offset 1h) == 0) and max by (namespace, cluster) (annulus_operator_standby_following) == 0 unless max by (namespace, cluster) (annulus_operator_standby_point_timestamp_seconds))
       for: 5m
       labels:
         severity: warning
       annotations:
         summary: {{ "The Annulus standby {{ $labels.namespace }}/{{ $labels.cluster }} is behind its primary" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusStandbyBehind" "Its last point is too old, or its first copy keeps failing. A promotion would lose all later writes. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause, and check the archiver of the primary.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusStandbyBehind" "Its last point is too old, or it has no point yet. A promotion would lose all later writes. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause, and check the archiver of the primary.") | nindent 8 }}
     - alert: AnnulusKeyspaceNearlyFull
       expr: max by (namespace, keyspace) (annulus_operator_keyspace_bytes / annulus_operator_keyspace_quota_bytes) >= 0.8
       for: 5m
