@@ -91,7 +91,10 @@ async fn a_wrong_key_or_a_foreign_store_changes_nothing() {
     let key = archive.storage.folder.path().join("key");
     let right = fs::read(&key).unwrap();
     fs::write(&key, "x".repeat(32)).unwrap();
-    archive.check(&standby, "standby follow", "", 2, "encrypted with another key");
+    for (command, options) in [("standby follow", ""), ("standby promote", "--yes")] {
+        let error = archive.check(&standby, command, options, 2, "encrypted with another key");
+        assert!(!error.contains("--separate"), "{error}");
+    }
     fs::write(&key, right).unwrap();
     assert!(content(&standby).await.is_empty(), "the store is still a primary");
 

@@ -103,18 +103,19 @@ async fn await_repository(storage: &args::Storage) -> Result<Repository, Failure
 async fn promote(arguments: &args::Promote) -> Result<Report, Failure> {
     let &args::Promote { planned, latest, separate, yes, .. } = arguments;
     let store = open::store(&arguments.store).await?;
-    let repository = match open::repository(&arguments.storage).await {
+    let repository = match Repository::open(&open::location(&arguments.storage)?).await {
         Err(error) if separate && !latest => {
+            let error = repository_failure(error);
             eprintln!(
                 "annulus: warning: the new versions rely on the clock alone, because the archive can't be read: {error}"
             );
             None
         }
-        Err(error) if !separate => {
+        Err(error) if !separate && may_be_lost(&error) => {
             eprintln!("annulus: if the archive is lost, stop the primary, and promote with --separate");
-            return Err(error);
+            return Err(repository_failure(error));
         }
-        opened => Some(opened?),
+        opened => Some(opened.map_err(repository_failure)?),
     };
     let wish = Wish { is_separate: separate, is_latest: latest, needs_hand_over: planned };
     let mut promoter = Promoter::new(&store, repository.as_ref(), wish, &Stderr).await.map_err(failure)?;
@@ -122,6 +123,14 @@ async fn promote(arguments: &args::Promote) -> Result<Report, Failure> {
     eprintln!("annulus: {}", plan_text(&plan, separate));
     ask("Promote the standby?", yes)?;
     Ok(promotion_report(promoter.run(&plan).await.map_err(failure)?, separate))
+}
+
+/// The other errors come from an archive that exists.
+fn may_be_lost(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::KeyMissing { .. } | Error::KeyWrong { .. } | Error::KeyNotExpected { .. } | Error::NewerFormat { .. }
+    )
 }
 
 /// Waits for the repository and for the hand-over. It starts again after each temporary error.
