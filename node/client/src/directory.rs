@@ -420,7 +420,7 @@ impl Directory {
 
     /// Returns the id of the current store, if any.
     pub(crate) fn store(&self) -> Option<ClusterId> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(|table| table.ring.cluster)
+        self.current().map(|table| table.ring.cluster)
     }
 
     pub(crate) fn count_retry(&self) {

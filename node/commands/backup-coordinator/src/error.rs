@@ -37,8 +37,8 @@ pub enum Error {
     #[error("the archive has backups of the stores {0}; choose the primary with --store. Nothing was changed.")]
     SeveralStores(String),
     #[error(
-        "the standby follows the store {primary}, but the archive has backups of {others}; check the URL. If they share it, \
-         give each store its own URL, or pass --store {primary}. The standby keeps its last point."
+        "the standby follows the store {primary}, but the archive has backups of {others}; check the URL. If several \
+         stores write to this URL, give each store its own URL, or pass --store {primary}. The standby keeps its last point."
     )]
     ForeignStore { primary: String, others: String },
     #[error("the standby follows the store {0}; pass its id with --store, or use a new standby. Nothing was changed.")]

@@ -80,7 +80,7 @@ pub(crate) fn with_keyspaces(header: &[u8]) -> Option<Bytes> {
 /// Whether two headers differ at most in their version.
 pub(crate) fn has_same_keys(one: &Bytes, other: &Bytes) -> bool {
     let raised = |header: &Bytes| with_keyspaces(header).unwrap_or_else(|| header.clone());
-    one == other || *other == raised(one) || *one == raised(other)
+    raised(one) == raised(other)
 }
 
 /// Checks a header and the user's key.

@@ -227,7 +227,7 @@ impl<'a> Follower<'a> {
             !has_chain || cause.is_some() || self.options.is_for_promotion || has_chain_ended || is_handed_over;
         // A former primary must not return to the time before its own promotion.
         let outdated_version = self.own_promotion(state).map_or(0, |promotion| promotion.version);
-        // Until the archive is as old as the delay, its oldest backup protects against all mistakes that it can.
+        // If all backups are newer than the delay allows, the first copy takes the oldest one.
         let oldest_ms = self.tail.oldest_time_ms(&store, outdated_version).filter(|_| after.is_none());
         let until_ms = until_ms.max(oldest_ms.unwrap_or_default());
         let wanted = Wanted { store: &store, after: after.as_ref(), outdated_version, until_ms, leaves_chain };
