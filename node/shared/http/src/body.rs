@@ -3,11 +3,11 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::{mpsc, oneshot};
@@ -91,6 +91,15 @@ impl Body {
                 None
             }
         }
+    }
+
+    /// If this body is a stream, returns a reference that is alive until the stream has ended or is dropped.
+    pub(crate) fn track_stream(&mut self) -> Option<Weak<()>> {
+        let Inner::Parts(parts) = &mut self.inner else { return None };
+        let (alive, inner) = (Arc::new(()), std::mem::replace(parts, Box::pin(stream::empty())));
+        let tracker = Arc::downgrade(&alive);
+        *parts = Box::pin(inner.inspect(move |_| _ = &alive));
+        Some(tracker)
     }
 
     /// The same body, whose parts count as unread until they are sent. A sink needs no turn, because it has one part at a time.

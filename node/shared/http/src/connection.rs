@@ -16,7 +16,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub struct Timeouts {
     pub header: Duration,
     /// For a client that does not read its response.
     pub write: Duration,
-    /// For a connection without requests.
+    /// For a connection without requests and responses.
     pub idle: Duration,
     /// For a rejected client to read the reason.
     pub linger: Duration,
@@ -103,6 +103,8 @@ struct State {
     received: u64,
     /// Requests that have their response, or whose client is gone.
     answered: u64,
+    /// Alive while the last response of HTTP/1 is a stream that has not ended. It may send nothing for any time.
+    open_stream: Weak<()>,
     /// Time of the last byte in either direction. Not changed by further bytes of a request head.
     active_at: Instant,
     lingers: bool,
@@ -142,6 +144,7 @@ impl Connection {
                 preface_left: if is_http1 { 0 } else { frame::PREFACE_BYTES },
                 received: 0,
                 answered: 0,
+                open_stream: Weak::new(),
                 active_at: Instant::now(),
                 lingers: false,
                 returned: None,
@@ -186,6 +189,11 @@ impl Connection {
         let mut state = self.state();
         state.answered += 1;
         state.active_at = Instant::now();
+    }
+
+    /// Suspends the idle timeout until the stream of a response has ended.
+    pub(crate) fn set_open_stream(&self, stream: Weak<()>) {
+        self.state().open_stream = stream;
     }
 
     /// Waits for a turn. HTTP/1 needs none, because it has one request at a time.
@@ -246,7 +254,7 @@ impl Connection {
         };
         if framing.is_mid_head() {
             Some(state.active_at + timeouts.header)
-        } else if framing.heads() == state.answered {
+        } else if framing.heads() == state.answered && state.open_stream.strong_count() == 0 {
             Some(state.active_at + timeouts.idle)
         } else {
             None

@@ -87,6 +87,8 @@ impl<'a> Exchange<'a> {
             if let Some((parts, patience)) = response.body_mut().take_sink() {
                 self.connection.hand_over(Handover { parts, patience, is_chunked: self.version == Version::HTTP_11 });
                 closes = true;
+            } else if let Some(stream) = response.body_mut().track_stream() {
+                self.connection.set_open_stream(stream);
             }
             // HTTP/2 has a frame for this.
             if closes && response.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -2,4 +2,5 @@
 
 mod bursts;
 mod http2;
+mod idle;
 mod malformed;
