@@ -83,16 +83,23 @@ struct Writer {
     _writing: JoinSet<()>,
 }
 
+/// What an application does with the rejections of a store that is no longer the primary.
+#[derive(Clone, Copy, PartialEq)]
+enum Caller {
+    Retries,
+    /// Its library retries them.
+    ExpectsNoError,
+}
+
 #[derive(Default)]
 struct Progress {
     writes: u64,
     longest_gap: Duration,
-    /// Failures other than rejections by a store that is not the primary.
     errors: Vec<String>,
 }
 
 impl Writer {
-    fn start<F>(name: &'static str, write: impl Fn() -> F + Send + 'static) -> Self
+    fn start<F>(name: &'static str, caller: Caller, write: impl Fn() -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<(), String>> + Send,
     {
@@ -110,7 +117,7 @@ impl Writer {
                         progress.longest_gap = progress.longest_gap.max(last.elapsed());
                         last = Instant::now();
                     }
-                    Err(error) if error.contains("no longer the primary") => {}
+                    Err(error) if caller == Caller::Retries && error.contains("no longer the primary") => {}
                     Err(error) => progress.errors.push(error),
                 }
             }
@@ -119,7 +126,7 @@ impl Writer {
     }
 
     fn of_client(name: &'static str, client: Client) -> Self {
-        Self::start(name, move || {
+        Self::start(name, Caller::ExpectsNoError, move || {
             let client = client.clone();
             async move { client.put(name, "").await.map(drop).map_err(|error| error.to_string()) }
         })
@@ -127,7 +134,7 @@ impl Writer {
 
     fn of_etcd(name: &'static str, address: &str) -> Self {
         let etcd = Etcd::at(address);
-        Self::start(name, move || {
+        Self::start(name, Caller::Retries, move || {
             let etcd = etcd.clone();
             async move { etcd.put(name, "").await.map(drop) }
         })
@@ -178,7 +185,7 @@ async fn applications_follow_a_switchover_and_the_way_back() {
     let (archive, mut stores) = (Archive::new(FOLDER), [store(3, 4).await, store(1, 2).await]);
     let service = Service::of(&stores[0]).await;
     let ((sidecar, etcd), (idle, _)) = (service.sidecar().await, service.sidecar().await);
-    // Its client takes only the ring from it.
+    // The Rust client asks this sidecar only for the ring, and then connects to the members.
     let (unused, _) = service.sidecar().await;
     let tokens = [hold(&sidecar, "job").await, hold(&idle, "idle").await];
     let (rust, following) =
@@ -189,7 +196,7 @@ async fn applications_follow_a_switchover_and_the_way_back() {
     let writers = [
         Writer::of_client("the Rust client", rust),
         Writer::of_client("a Rust client of a sidecar", Client::builder([unused.address()]).build().unwrap()),
-        Writer::start("the sidecar", move || fenced_put(address.clone(), "job")),
+        Writer::start("the sidecar", Caller::Retries, move || fenced_put(address.clone(), "job")),
         Writer::of_etcd("an etcd client", &service.address),
         Writer::of_etcd("the sidecar's etcd port", &etcd),
     ];
@@ -244,12 +251,18 @@ async fn applications_follow_a_switchover_and_the_way_back() {
 async fn a_closed_store_sends_its_last_writes_and_ends_connections() {
     let (archive, primary) = (Archive::new(FOLDER), store(3, 4).await);
     let (address, keys, etcd) = (primary.address(1), client(&primary), Etcd::at(&primary.address(0)));
-    let (mut rows, mut events) = (watch_row(&address).await, Events::open(&address, "prefix=", None).await);
+    let (mut rows, mut events) = (watch_row(&address).await, Events::open(&address, "prefix=&values=true", None).await);
     let (mut sender, connection) =
         http2::handshake(TokioExecutor::new(), TokioIo::new(connect(&address).await)).await.unwrap();
     let mut connection = JoinSet::from_iter([connection]);
     let archiver = archive.archiver(&primary, "");
     archiver.until_logged("archiving the changes").await;
+    // The watches are read only after the hand-over, and these events don't fit into their sockets.
+    let large = "x".repeat(256 << 10);
+    for _ in 0..48 {
+        keys.put("large", large.clone()).await.unwrap();
+        etcd.put("row", &large).await.unwrap();
+    }
     let is_closed = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn({
         let is_closed = Arc::clone(&is_closed);
@@ -298,7 +311,7 @@ async fn a_closed_store_sends_its_last_writes_and_ends_connections() {
     keys.put("after-the-cancellation", "").await.unwrap();
     let resumes = async || {
         let accepts = [("accept", "text/event-stream"), ("last-event-id", &*last_id)];
-        Some(Events::open_with(&address, "prefix=", &accepts).await.change().await)
+        Some(Events::open_with(&address, "prefix=&values=true", &accepts).await.change().await)
             .filter(|event| event.name != "error")
     };
     assert_eq!(until("the watch continues", WAIT_LIMIT, resumes).await.text("key"), "after-the-cancellation");

@@ -13,7 +13,7 @@ use crate::map::Map;
 use crate::partition::keyspace::{
     Changes, ChangesQuery, Event, Failure, Header, Item, Name, Output, Position, Read, Request, Response,
 };
-use crate::request::Reply;
+use crate::request::{Refusal, Reply};
 use crate::time::Instant;
 
 /// Unread events are kept for at least this time, if they fit. A slower watch reads them from a replica.
@@ -52,6 +52,8 @@ pub struct Feed {
     /// An earlier value of `next`, with its time.
     checkpoint: (Position, Instant),
     poll: Poll,
+    /// Whether the last poll was refused. The next one then does not wait, because the member rejects new streams until its reply.
+    was_refused: bool,
     source: Source,
     pub(super) subscribers: Subscribers,
     streams: BTreeSet<StreamId>,
@@ -102,6 +104,7 @@ impl Feed {
             first: next,
             checkpoint: (next, now),
             poll: Poll::Due,
+            was_refused: false,
             source: Source { offset: 0, failures: 0, failed_at: now, current_at: now },
             subscribers: Subscribers::default(),
             streams: BTreeSet::new(),
@@ -145,7 +148,11 @@ impl Feed {
         if self.source.current_at >= self.source.failed_at + RETURN_AFTER && self.replicas(map).0.contains(&self.own) {
             self.source.offset = 0;
         }
-        let query = ChangesQuery { waits: true, max_bytes: self.limits.poll_bytes, ..self.query(&filter, self.next) };
+        let query = ChangesQuery {
+            waits: !self.was_refused,
+            max_bytes: self.limits.poll_bytes,
+            ..self.query(&filter, self.next)
+        };
         self.poll = Poll::Sent { filter, known_revision: self.header.revision };
         self.changes_call(map, 0, query)
     }
@@ -156,6 +163,7 @@ impl Feed {
             let (old, _) = std::mem::replace(&mut self.checkpoint, (self.next, now));
             self.drop_recent(old, usize::MAX);
         }
+        self.was_refused = matches!(reply, Reply::Refused(Refusal::NotPrimary(_)));
         if matches!(self.poll, Poll::Verify) {
             self.poll = Poll::Due;
             self.learn_status(&reply);

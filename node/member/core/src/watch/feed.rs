@@ -152,13 +152,15 @@ impl Feed {
     }
 
     /// Returns the next request for a partition. It waits for a change until its deadline, unless it replaces a request
-    /// without a reply. Otherwise frequent changes of the filter would make idle partitions look stalled.
+    /// without a reply. Otherwise frequent changes of the filter would make idle partitions look stalled. It also does not
+    /// wait after a refusal, because the member rejects new watches until the reply.
     pub fn poll(&mut self, map: &Map, partition: PartitionId) -> Call {
         let (at, group) = (partition.0 as usize, partition.group());
         let to = self.sources[at].search.candidate(map, self.member, group);
         let (filter, after, max_bytes) = (Arc::clone(&self.filter), self.positions[at], self.limits.batch_bytes);
         let is_repeated = std::mem::replace(&mut self.sources[at].is_pending, true);
-        let query = ChangesQuery { filter, after, max_bytes, waiter: (!is_repeated).then_some(self.member) };
+        let waits = !is_repeated && !self.refusals.contains_key(&partition);
+        let query = ChangesQuery { filter, after, max_bytes, waiter: waits.then_some(self.member) };
         Call { group, to: Some(to), request: Request::Changes(query) }
     }
 

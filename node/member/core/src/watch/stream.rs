@@ -161,6 +161,12 @@ impl Watch {
         feed.refusals.iter().find(|(partition, _)| self.needs(**partition)).map(|(_, refusal)| *refusal)
     }
 
+    /// Whether all its partitions reject clients.
+    pub fn is_refused_by_all(&self, feed: &Feed) -> bool {
+        let needed = self.partitions.as_ref().map_or(feed.positions.len(), |partitions| partitions.len());
+        feed.refusals.keys().filter(|partition| self.needs(**partition)).count() == needed
+    }
+
     /// Removes the watch from the feed.
     pub fn end(&self, feed: &mut Feed) {
         feed.unsubscribe(self.subscriber);

@@ -176,7 +176,7 @@ impl<R: Router + 'static> Edge<R> {
         };
         if let Err(problem) = result {
             self.resources.metrics.http.problems.report(&problem);
-            gate.note_problem(&problem);
+            gate.reconnect_if_wrong_store(&problem);
             let problem = upload::discard(&parts, &mut body, problem).await;
             result = EventSource::of(route, &parts).report(problem);
         }

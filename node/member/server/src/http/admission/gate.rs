@@ -39,8 +39,8 @@ use crate::security::handshake::Transport;
 const RECONNECT_BEFORE_S: i64 = 30;
 /// Age from which a member that can't serve closes a connection. A client that knows no other member must not connect for each request.
 const SHED_AFTER: Duration = Duration::from_secs(3);
-/// The same after a request that needs another store. It is shorter, because such a client can't work until it reconnects.
-const TURN_AWAY_AFTER: Duration = Duration::from_millis(500);
+/// Age from which a request that needs another store closes its connection. Such a client can't work until it reconnects.
+const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 
 /// The gate of one connection.
 pub(crate) struct Gate {
@@ -50,7 +50,7 @@ pub(crate) struct Gate {
     opened: Instant,
     connection: OnceCell<Weak<Connection>>,
     /// Whether the next response is the last one, because the client needs another store.
-    is_turned_away: Cell<bool>,
+    must_reconnect: Cell<bool>,
     /// Number of streams and waiting calls of the etcd API.
     pub(crate) long_calls: Cell<u32>,
 }
@@ -95,7 +95,7 @@ impl Gate {
             last: RefCell::default(),
             opened: Instant::now(),
             connection: OnceCell::new(),
-            is_turned_away: Cell::new(false),
+            must_reconnect: Cell::new(false),
             long_calls: Cell::new(0),
         }
     }
@@ -106,17 +106,17 @@ impl Gate {
     }
 
     /// Asks the client to connect again, because its address may lead to the primary by now. Open requests continue.
-    pub(crate) fn turn_away(&self) {
-        if self.port == Port::Client && self.opened.elapsed() >= TURN_AWAY_AFTER {
-            self.is_turned_away.set(true);
+    pub(crate) fn request_reconnect(&self) {
+        if self.port == Port::Client && self.opened.elapsed() >= RECONNECT_AFTER {
+            self.must_reconnect.set(true);
             self.connection.get().and_then(Weak::upgrade).inspect(|connection| connection.go_away());
         }
     }
 
-    /// Calls [`Self::turn_away`] if only another store can serve the request.
-    pub(crate) fn note_problem(&self, problem: &Problem) {
+    /// Calls [`Self::request_reconnect`] if only another store can serve the request.
+    pub(crate) fn reconnect_if_wrong_store(&self, problem: &Problem) {
         if matches!(problem.kind(), Kind::NotPrimary | Kind::Standby | Kind::WrongCluster) {
-            self.turn_away();
+            self.request_reconnect();
         }
     }
 
@@ -126,13 +126,13 @@ impl Gate {
     }
 
     /// Asks the client to connect again if this member can't serve, so that a load balancer chooses another one. Returns whether
-    /// the connection ends, also after [`Self::turn_away`].
+    /// the connection ends, also after [`Self::request_reconnect`].
     pub(crate) fn shed(&self, router: &impl Router, connection: &Connection) -> bool {
         let sheds = self.port == Port::Client && router.sheds_clients() && self.opened.elapsed() >= SHED_AFTER;
         if sheds {
             connection.go_away();
         }
-        sheds || self.is_turned_away.get()
+        sheds || self.must_reconnect.get()
     }
 
     pub(crate) fn is_tls(&self) -> bool {

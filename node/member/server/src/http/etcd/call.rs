@@ -292,7 +292,7 @@ impl<R: Router> Call<R> {
     /// Returns the error of a stream as the client must get it.
     pub(super) fn report(&self, status: Status) -> Status {
         if status.is_not_primary() {
-            self.credentials.gate.turn_away();
+            self.credentials.gate.request_reconnect();
         }
         errors::report(&self.edge, self.credentials.method, self.format, status)
     }

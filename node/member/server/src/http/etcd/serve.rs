@@ -54,7 +54,7 @@ pub(crate) async fn respond<R: Router>(
     let mut received = Received { edge, method, format, parts: &parts, visit: &visit, body: Some(body) };
     let result = received.handle(credentials, &exchange).await;
     if result.as_ref().is_err_and(Status::is_not_primary) {
-        gate.turn_away();
+        gate.request_reconnect();
     }
     let is_busy = result.as_ref().is_err_and(Status::is_busy);
     let result = result.map_err(|status| errors::report(edge, method, received.format, status));

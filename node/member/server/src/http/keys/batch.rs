@@ -99,7 +99,7 @@ async fn run<R: Router>(shared: Rc<Shared<R>>, index: usize, mut item: BatchItem
     };
     let (status, line) = result.unwrap_or_else(|problem| {
         visit.audit_forbidden(&problem);
-        shared.gate.note_problem(&problem);
+        shared.gate.reconnect_if_wrong_store(&problem);
         shared.edge.resources.metrics.http.problems.report(&problem);
         let (status, retry_after_ms) = (problem.kind().status(), problem.retry_after_ms());
         (status, batch::line(&BatchResult { problem: Some(problem.body()), retry_after_ms, ..running.result(status) }))

@@ -74,7 +74,7 @@ pub(crate) async fn post<R: Router>(
             let renewed = renewed.map_err(|problem| caller.hide_holders(name.bytes(), problem));
             if let Err(problem) = &renewed {
                 edge.resources.metrics.http.problems.report(problem);
-                gate.note_problem(problem);
+                gate.reconnect_if_wrong_store(problem);
             }
             result_json(renewal, renewed, leader)
         }

@@ -11,7 +11,7 @@
 //! - The access rules are checked again before each batch of events.
 //! - A request with an id does not wait for a leader.
 //! - A watch ends while a get would be rejected: during a restore, and on a member that a recovery has removed.
-//! - If the store stops being the primary, a watch first sends the acknowledged writes.
+//! - If the store stops being the primary, a watch first sends the acknowledged writes, unless that takes over ten seconds.
 
 pub(super) mod access;
 pub(super) mod cors;

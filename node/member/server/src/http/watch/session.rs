@@ -31,9 +31,9 @@ const REST_PER_WATCH: Duration = Duration::from_micros(200);
 const MIN_REST: Duration = Duration::from_millis(4);
 const MAX_REST: Duration = Duration::from_millis(20);
 
-/// A watch continues for this time after the first of its partitions has closed, because the others still acknowledge writes.
+/// Minimum time from the closing of a watch's first partition to its end. Closed partitions still finish their transactions.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
-/// The same for a watch that still has changes to send.
+/// Maximum of that time. It applies while the watch has changes to send, or another partition may still acknowledge writes.
 const MAX_CLOSING_TIME: Duration = Duration::from_secs(10);
 
 /// A watch with its client.
@@ -133,7 +133,7 @@ impl<R: Router> Session<R> {
                 Err(problem) = self.serve() => problem,
                 _ = shutdown.wait_for(|stop| *stop) => stopping(),
             };
-            self.access.gate().note_problem(&problem);
+            self.access.gate().reconnect_if_wrong_store(&problem);
             sink.send(event_stream::error(&problem, &self.last_id)).await;
         };
         tokio::select! {
@@ -207,8 +207,9 @@ impl<R: Router> Session<R> {
         // With an old id, the client could get a reset at the next member.
         let is_due = sleeper.progress_at <= now || end.is_some();
         let next = watch.next(feed, &map, is_due, events);
-        let closing_time = if matches!(next, Next::Idle | Next::Pause) { CLOSING_TIME } else { MAX_CLOSING_TIME };
-        if self.closed_since.is_some_and(|since| now >= since + closing_time) {
+        let has_sent_all = || matches!(next, Next::Idle) && watch.is_refused_by_all(feed);
+        let closed_for = self.closed_since.map_or(Duration::ZERO, |since| now - since);
+        if closed_for >= MAX_CLOSING_TIME || closed_for >= CLOSING_TIME && has_sent_all() {
             end = refusal.map(|refusal| failure::of_key(&Reply::Refused(refusal)));
         }
         if stalled.is_some() && !self.needs_progress {

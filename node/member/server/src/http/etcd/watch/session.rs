@@ -68,7 +68,7 @@ impl<R: Router> Session<R> {
                 Next::Send(_) | Next::Continue => tokio::task::yield_now().await,
                 // Boxed, because an idle stream does not need this memory.
                 Next::Call(call) => Box::pin(self.subscription.send(call)).await,
-                Next::Pause | Next::Idle if let Err(status) = self.subscription.check_role() => return Err(status),
+                Next::Idle if let Err(status) = self.subscription.check_role() => return Err(status),
                 Next::Pause => self.pause().await,
                 Next::Idle => self.wait().await?,
                 Next::End(ending) => return Err(status_of(ending)),

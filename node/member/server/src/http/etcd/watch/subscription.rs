@@ -76,7 +76,7 @@ impl<R: Router> Subscription<R> {
                 Next::Send(Response::Compacted { .. } | Response::Rejected { .. }) | Next::End(_) => return Ok(None),
                 Next::Send(_) | Next::Continue => {}
                 Next::Call(call) => Box::pin(self.send(call)).await,
-                Next::Pause | Next::Idle if let Err(status) = self.check_role() => return Err(status),
+                Next::Idle if let Err(status) = self.check_role() => return Err(status),
                 Next::Pause => sleep(PAUSE).await,
                 Next::Idle => self.wake.notified().await,
             }
