@@ -183,7 +183,7 @@ metrics:
     # duration of a backup.
     backupDelayHours: 2
     # Alert when the last point of a standby is this number of seconds older than its delay. The operator reads the point
-    # about once a minute, so the number must be more than 60 plus the interval of the archive.
+    # every ten seconds, so the number must be more than that plus the intervals of the archive and of the scrapes.
     standbyLagSeconds: 300
     # URL at which you publish docs/troubleshooting.md, such as https://example.com/annulus/docs/troubleshooting.md. If
     # set, every alert gets a runbook_url annotation that links to its section of that page.

@@ -431,8 +431,8 @@ def operator_standbys(board: Dashboard) -> None:
         ),
         chart(
             "Lag of standbys",
-            "Age of the last point, without the delay. The operator reads the point about once a minute.",
-            {"{{namespace}}/{{cluster}}": top(f"{lag} - {of_store('standby_delay_seconds', OPERATOR)}")},
+            "Age of the last point, without the delay. The operator reads the point every ten seconds.",
+            {"{{namespace}}/{{cluster}}": top(f"clamp_min({lag} - {of_store('standby_delay_seconds', OPERATOR)}, 0)")},
             "s",
             empty="No standbys",
         ),

@@ -14,7 +14,7 @@ from commands import Json, fetch, run
 from helm_chart import RELEASE
 from metrics_page import PAGE
 from promql import selectors, targets, with_variables
-from world import MEMBERS, OPEN, QUOTA_KEYS, QUOTA_PREFIX, SECURE, SIDECAR, SIDECAR_ETCD, STANDBY, STORE, World, base64
+from world import MEMBERS, OPEN, QUOTA_KEYS, QUOTA_PREFIX, SECURE, SIDECAR, SIDECAR_ETCD, STANDBY, STANDBY_LAG_SECONDS, STORE, World, base64
 
 QUIET_SECONDS = 4
 PAUSE_SECONDS = 1.5
@@ -95,7 +95,8 @@ class Live(unittest.TestCase):
         member = self.world.create_standby()
         self.world.kubelet.down |= {"for-standby-archive"}
         self.fires("AnnulusStandbyBehind", namespace=OPEN, cluster=STANDBY)
-        self.world.until("the member reports its lag", lambda: self.world.prometheus.query("annulus_standby_lag_seconds > 1"))
+        is_behind = f"annulus_standby_lag_seconds > {STANDBY_LAG_SECONDS}"
+        self.world.until("the member reports its lag", lambda: self.world.prometheus.query(is_behind))
         self.world.catalog.add("Members", fetch("GET", f"http://{member['status']['podIP']}:7070/metrics"))
         self.world.api.patch("StorageCluster", OPEN, STANDBY, {"spec": {"hibernate": True}})
         self.ends("AnnulusStandbyBehind")

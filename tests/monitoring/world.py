@@ -26,6 +26,8 @@ T = TypeVar("T")
 # Both stores have the same name, so a query that ignores the namespace returns wrong numbers.
 STORE, SECURE, OPEN = "demo", "shop", "plain"
 STANDBY = "second"
+# More than the lag of a healthy standby.
+STANDBY_LAG_SECONDS = 25
 MEMBERS = 3
 QUOTA_KEYS = 20
 # Prometheus rejects the whole scrape unless the member escapes this label.
@@ -44,7 +46,7 @@ VALUES = {
             "interval": "1s",
             "secureStores": [{"namespace": SECURE, "name": STORE, "tokenSecret": "prometheus-token"}],
         },
-        "alerts": {"enabled": True, "standbyLagSeconds": 1},
+        "alerts": {"enabled": True, "standbyLagSeconds": STANDBY_LAG_SECONDS},
         "dashboards": {"enabled": True},
     }
 }

@@ -182,7 +182,7 @@ spec:
         severity: warning
       annotations:
         summary: {{ "The Annulus standby {{ $labels.namespace }}/{{ $labels.cluster }} is behind its primary" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusStandbyBehind" "Its last point is too old, or it has no point yet. A promotion would lose all later writes. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause, and check the archiver of the primary.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusStandbyBehind" "Its last point is too old, or it has no point yet. If the primary is lost now, so are all writes that the standby lacks. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause, and check the archiver of the primary.") | nindent 8 }}
     - alert: AnnulusKeyspaceNearlyFull
       expr: max by (namespace, keyspace) (annulus_operator_keyspace_bytes / annulus_operator_keyspace_quota_bytes) >= 0.8
       for: 5m

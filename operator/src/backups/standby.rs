@@ -160,7 +160,10 @@ fn progress(resource: &StorageCluster, standby: &Standby, follower: &Slot, promo
     {
         (PROMOTING, Cause::new(PROMOTING, "the store is becoming a primary"))
     } else if role.last_point.is_none() {
-        (PENDING, Cause::new("FirstCopy", format!("the store is copying the archive, or waits for its first backup; {logs}")))
+        (
+            PENDING,
+            Cause::new("FirstCopy", format!("the store is copying the archive, or waits for its first backup; {logs}")),
+        )
     } else if !is_recent {
         (
             FOLLOWING,

@@ -79,11 +79,14 @@ fn standby_values(status: &StorageClusterStatus, spec: Option<&Standby>) -> [Opt
     let role = status.role.as_ref().filter(|role| role.name == Role::Standby);
     let point_s = role.and_then(|role| role.last_point.as_ref()?.parse().ok()).map(Timestamp::as_second);
     let delay = spec.filter(|spec| spec.promote != Some(Promote::Planned)).and_then(|spec| spec.delay.as_deref());
-    let following = status.conditions.iter().find(|condition| condition.type_ == FOLLOWING);
+    // A forgotten `spec.standby` does not harm a promoted store.
+    let is_promoted = status.role.as_ref().is_some_and(|it| it.name == Role::Primary && it.promoted_version.is_some());
+    let following =
+        status.conditions.iter().find(|it| it.type_ == FOLLOWING && !(is_promoted && it.reason == "NotStandby"));
     [
         point_s,
         role.map(|_| delay.and_then(interval_seconds).unwrap_or_default()),
-        following.map(|condition| i64::from(condition.status == "True")),
+        following.map(|condition| i64::from(condition.status == "True")).or(role.map(|_| 0)),
         following.map(|condition| i64::from(condition.status != "True" && !WORKING.contains(&&*condition.reason))),
     ]
 }
@@ -111,12 +114,16 @@ mod tests {
         let following = status("Standby", &[(FOLLOWING, "True", "UpToDate")]);
         assert_eq!(standby_values(&following, Some(&delayed)), [Some(100), Some(14_400), Some(1), Some(0)]);
         assert_eq!(standby_values(&following, Some(&planned))[1], Some(0));
-        assert_eq!(standby_values(&status("Standby", &[]), None), [Some(100), Some(0), None, None]);
+        assert_eq!(standby_values(&status("Standby", &[]), None), [Some(100), Some(0), Some(0), None]);
         for (reason, is_failing) in [("FirstCopy", 0), ("JobFailed", 1)] {
             let status = status("Standby", &[(FOLLOWING, "False", reason)]);
             assert_eq!(standby_values(&status, Some(&delayed))[2..], [Some(0), Some(is_failing)]);
         }
         assert_eq!(standby_values(&status("Primary", &[]), Some(&delayed)), [None; 4]);
+        let mut primary = status("Primary", &[(FOLLOWING, "False", "NotStandby")]);
+        assert_eq!(standby_values(&primary, Some(&delayed))[2..], [Some(0), Some(1)]);
+        primary.role.as_mut().unwrap().promoted_version = Some(9);
+        assert_eq!(standby_values(&primary, Some(&delayed)), [None; 4]);
         let hibernated = status("Standby", &[("Available", "False", "Hibernated"), (FOLLOWING, "False", "Hibernated")]);
         assert_eq!(standby_values(&hibernated, Some(&delayed)), [None; 4]);
     }
