@@ -77,7 +77,9 @@ async fn a_standby_serves_only_stale_reads() {
         (Method::PUT, "/v1/kv/a", ""),
         (Method::GET, "/v1/kv/data/00000", ""),
         (Method::GET, "/v1/kv?prefix=data/", ""),
+        (Method::GET, "/v1/watch?prefix=data/", ""),
         (Method::POST, "/v1/locks/job", r#"{"owner": "a", "ttl_ms": 5000}"#),
+        (Method::POST, "/v1/locks/job/renew", r#"{"token": 1, "ttl_ms": 5000}"#),
         (
             Method::POST,
             "/v1/txn",
@@ -87,12 +89,23 @@ async fn a_standby_serves_only_stale_reads() {
         let response = http.send(method, &address, path, &[("content-type", "application/json")], body).await.unwrap();
         assert!(response.status == 503 && response.text().contains("is a standby"), "{path}: {}", response.text());
     }
+    for (path, body) in [
+        ("/v1/batch", r#"{"items": [{"put": {"key": "a", "value": ""}}]}"#),
+        ("/v1/renewals", r#"{"locks": [{"name": "job", "token": 1, "ttl_ms": 5000}]}"#),
+    ] {
+        let response = http.send(Method::POST, &address, path, &[], body).await.unwrap();
+        assert!(response.text().contains("is a standby"), "{path}: {}", response.text());
+    }
     for (path, body) in
         [("kv/put", json!({"key": "YQ=="})), ("kv/range", json!({"key": "YQ=="})), ("lease/grant", json!({"TTL": 9}))]
     {
         assert!(etcd.call(path, body).await.unwrap_err().contains("is a standby"), "{path}");
     }
     assert_eq!(http.get(&address, "/v1/kv/data/00000?consistency=stale").await.unwrap().status, 200);
+
+    for options in ["", "--keyspace default --as other"] {
+        archive.check(&standby, "backup restore", options, 1, "the store is a standby; choose the primary");
+    }
 
     // All pages of a listing have one point, and a moment keeps it for longer.
     let first = http.get(&address, "/v1/kv?consistency=stale&limit=1").await.unwrap().json();

@@ -17,6 +17,7 @@ use crate::error::{Error, StoreFailure};
 pub use crate::keyspaces::Keyspace;
 use crate::keyspaces::{Loads, check_support};
 use crate::observer::{Event, Observer, Transfer};
+use crate::role::check_primary;
 use crate::store::Store;
 
 /// Number of ordinary writes that each list of records sends at the same time.
@@ -105,6 +106,9 @@ pub async fn run(
     let admin = &store.admin;
     let before = admin.restore().await?;
     let is_started = before.stage == Stage::Loading || before.stage == Stage::Finished && skip_if_restored;
+    if !is_started {
+        check_primary(admin).await?;
+    }
     let started = if is_started { started_point(repository, request, &before).await } else { None };
     let (point, mut surprises) = match started {
         Some(point) => {
@@ -159,6 +163,7 @@ pub async fn restore_keyspace(
     replaces: Replaces,
     observer: &dyn Observer,
 ) -> Result<(u64, Option<Surprise>), Error> {
+    check_primary(&store.admin).await?;
     check_support(&store.admin).await?;
     let mode = if replaces == Replaces::None { LoadMode::New } else { LoadMode::Replace };
     let loads = Loads::begin(&store.admin, rand::random(), mode, [keyspace]).await?;

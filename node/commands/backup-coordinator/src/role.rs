@@ -1,5 +1,7 @@
 //! The requests that read and change the role of a store.
 
+use std::time::Duration;
+
 use annulus_api::problem::Kind;
 use annulus_api::role::{Role, RoleChange, RoleState, Step};
 use annulus_backup::{Promotion, RoleLog};
@@ -10,6 +12,7 @@ use crate::error::Error;
 /// The lowest bits of a run are random, so that two commands never choose the same one.
 const RANDOM_BITS: u32 = 20;
 const NOT_FOUND: u16 = 404;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The right to change a store, until another command claims it.
 pub(crate) struct Run<'a> {
@@ -29,6 +32,14 @@ pub(crate) async fn read(admin: &Admin, is_quick: bool) -> Result<RoleState, Err
         }
         _ => error.into(),
     })
+}
+
+/// Fails if the store is known not to be a primary. The requests of a transfer would be retried for a minute.
+pub(crate) async fn check_primary(admin: &Admin) -> Result<(), Error> {
+    match read(&admin.clone().with_deadline(CHECK_TIMEOUT), true).await {
+        Ok(state) if state.role != Role::Primary => Err(Error::NotPrimary(state.role)),
+        _ => Ok(()),
+    }
 }
 
 impl<'a> Run<'a> {
