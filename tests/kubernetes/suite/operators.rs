@@ -77,7 +77,7 @@ async fn upgrade(store: &Cluster<'_>) {
     store.scenario.log_elapsed("the charts were upgraded", began);
 }
 
-/// The standby operator must finish the change in progress.
+/// The inactive operator must finish the change in progress.
 async fn kill_the_leader_of_two(store: &Cluster<'_>) {
     let began = Instant::now();
     let (pods, first) =

@@ -13,7 +13,7 @@ use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
 const EXPLAINED_WITHIN: Duration = Duration::from_secs(60);
-/// Time limit for a standby operator to take over after the active operator's node is lost.
+/// Time limit for an inactive operator to take over after the active operator's node is lost.
 const TAKEOVER: Duration = Duration::from_secs(15);
 /// Time limit for a node to return.
 const NODE_TIMEOUT: Duration = Duration::from_secs(240);
@@ -129,7 +129,7 @@ async fn fill_a_volume(scenario: &Scenario) {
 }
 
 #[tokio::test]
-async fn a_standby_operator_takes_over_and_reports_the_lost_node() {
+async fn an_inactive_operator_takes_over_and_reports_the_lost_node() {
     let Some(scenario) = Scenario::begin("takeover").await else { return };
     let found = scenario.kubernetes.get("/api/v1/nodes").await.expect("nodes are listed");
     let Some(mut nodes) = Nodes::of(&found).filter(|_| schedulable_nodes(&found).len() >= 3) else {

@@ -34,6 +34,8 @@ struct Shared {
     /// The time of the last transfer, and the longest time between two.
     gap: Mutex<Option<(Instant, Duration)>>,
     audits: AtomicU64,
+    /// The audits that have read accounts at a standby.
+    standby_audits: AtomicU64,
     tokens: AtomicU64,
 }
 
@@ -61,6 +63,13 @@ impl Bank {
             counts().iter().zip(before).all(|(now, before)| *now > before + 1).then_some(())
         })
         .await;
+    }
+
+    /// Waits for another audit of a standby.
+    pub(super) async fn until_standby_audit(&self) {
+        let audits = || self.shared.standby_audits.load(Relaxed);
+        let before = audits();
+        until("the standby is audited", WAIT_LIMIT, async || (audits() > before).then_some(())).await;
     }
 
     /// Returns the longest time without a transfer since the last call.
@@ -121,7 +130,7 @@ impl Shared {
         }
     }
 
-    /// Checks the total in the point of the standby. The primary is asked first, because its stale reads promise no total.
+    /// Checks the total in both stores. Only at a standby does a stale listing have one point, so the role is checked before and after it.
     async fn audit(self: Arc<Self>) {
         let (http, mut pace) = (Http::default(), interval(10 * PACE));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -133,7 +142,8 @@ impl Shared {
             let is_standby =
                 |page: &Option<HttpResponse>| page.as_ref().is_some_and(|page| page.text().contains("is a standby"));
             let mut page = list("").await;
-            if is_standby(&page) {
+            let is_stale = is_standby(&page);
+            if is_stale {
                 page = list("&consistency=stale").await;
                 if !is_standby(&list("").await) {
                     continue;
@@ -143,6 +153,7 @@ impl Shared {
             let balance = |item: &Value| item["value"].as_str().unwrap().parse::<i64>().unwrap();
             assert_eq!(page.json()["items"].as_array().unwrap().iter().map(balance).sum::<i64>(), 0, "{}", page.text());
             self.audits.fetch_add(1, Relaxed);
+            self.standby_audits.fetch_add((is_stale && page.json()["items"][0].is_object()).into(), Relaxed);
         }
     }
 

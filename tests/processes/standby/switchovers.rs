@@ -33,6 +33,7 @@ async fn the_bank_moves_from_128_to_512_partitions_and_back() {
             follower = archive.follower(&stores[1], "");
             stores[at].until_restarted(1, killed).await;
         }
+        bank.until_standby_audit().await;
         bank.until_progress().await;
         bank.take_longest_gap();
         archive.check(&stores[0], "standby hand-over", "--yes", 0, "has all writes");
@@ -149,7 +150,7 @@ async fn no_standby_returns_to_an_earlier_primary() {
         archive.switch_over(&stores[0], &stores[1]);
         stores.swap(0, 1);
     }
-    // The archive has only the backups of the primary's first time.
+    // All backups of the primary are from before its hand-over.
     archive.follower(&stores[1], "").until_logged("has no point of a primary yet").await;
     assert_eq!(rejection(&stores[1]).await, "not-primary");
     client(&stores[0]).put("round-2", "").await.unwrap();

@@ -443,32 +443,32 @@ fn a_get_that_skips_a_run_is_caught() {
 
 #[test]
 fn a_record_of_an_earlier_run_is_caught() {
-    crate::standby::is_caught(Bug::StandbyAcceptsEarlierRun, 60);
+    crate::standby::is_caught(Bug::StandbyAcceptsEarlierRun, crate::standby::SEEDS);
 }
 
 #[test]
 fn a_committed_point_that_is_taken_back_is_caught() {
-    crate::standby::is_caught(Bug::StandbyUndoesCommittedPoint, 60);
+    crate::standby::is_caught(Bug::StandbyUndoesCommittedPoint, crate::standby::SEEDS);
 }
 
 #[test]
 fn a_promotion_with_a_part_of_a_point_is_caught() {
-    crate::standby::is_caught(Bug::PromotionKeepsPartOfPoint, 60);
+    crate::standby::is_caught(Bug::PromotionKeepsPartOfPoint, crate::standby::SEEDS);
 }
 
 #[test]
 fn a_promotion_that_reuses_versions_is_caught() {
-    crate::standby::is_caught(Bug::PromotionReusesVersions, 60);
+    crate::standby::is_caught(Bug::PromotionReusesVersions, crate::standby::SEEDS);
 }
 
 #[test]
 fn a_write_to_a_closed_store_is_caught() {
-    crate::standby::is_caught(Bug::ClosedStoreAppliesWrites, 60);
+    crate::standby::is_caught(Bug::ClosedStoreAppliesWrites, crate::standby::SEEDS);
 }
 
 #[test]
 fn a_lock_that_a_closed_store_grants_is_caught() {
-    crate::standby::is_caught(Bug::ClosedStoreGrantsLocks, 60);
+    crate::standby::is_caught(Bug::ClosedStoreGrantsLocks, crate::standby::SEEDS);
 }
 
 #[test]

@@ -4,7 +4,8 @@ use annulus_core::bugs::{self, Bug};
 use annulus_simulator::seeds;
 use annulus_simulator::standby::{Counts, Crashes, run};
 
-const SEEDS: u64 = 40;
+/// The seeds up to this one pass without a planted bug.
+pub(crate) const SEEDS: u64 = 40;
 
 #[test]
 fn points_are_complete_and_switchovers_lose_nothing() {
