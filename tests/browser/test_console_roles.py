@@ -22,7 +22,7 @@ class Roles(ConsoleCase):
         command = [str(store_program()), "standby", "follow", archive, "--endpoint", self.store.endpoints[0]]
         follower = self.enterContext(subprocess.Popen(command, env=environment({}), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         self.addCleanup(follower.kill)
-        self.tab.see("This store is a standby, and rejects writes. Its last point is of 20", ".role")
+        self.tab.see("This store is a standby, and rejects writes. It has the data of 20", ".role")
         self.tab.see(f" ago. Its primary is {primary.request('GET', '/v1/ring').json()['cluster']}.", ".role")
         self.open("keys", key="kept")
         self.tab.see("value", ".value")

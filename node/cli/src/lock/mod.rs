@@ -213,7 +213,7 @@ impl<'a> Runner<'a> {
                     "annulus: waiting for the lock {name}: its partition {} has no leader; `annulus status` lists the members",
                     partition.0
                 ),
-                _ => eprintln!("annulus: waiting for the lock {name}: the store has not responded yet"),
+                _ => eprintln!("annulus: waiting for the lock {name}: the store has not accepted the request yet"),
             }
             std::future::pending::<Infallible>().await
         };

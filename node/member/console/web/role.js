@@ -47,5 +47,5 @@ export function describeRole(role, nowMs) {
   const text = 'This store is a standby, and rejects writes.';
   if (role.point_ms === undefined) return { level: 'warn', text, detail: 'It serves no reads until its first copy is complete.' };
   const point = `${date(role.point_ms)}, ${duration(nowMs - role.point_ms)} ago`;
-  return { level: 'info', text, detail: `Its last point is of ${point}. Its primary is \`${role.primary}\`.` };
+  return { level: 'info', text, detail: `It has the data of ${point}. Its primary is \`${role.primary}\`.` };
 }

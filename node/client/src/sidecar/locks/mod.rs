@@ -347,11 +347,9 @@ fn log_losses(recent: &[(Name, Loss)], lost: usize) {
 /// Builds the `lock-lost` problem.
 fn lost(name: &Name, loss: &Loss) -> Problem {
     let ago = loss.since.elapsed();
-    let detail = format!(
-        "the lock was lost {:.1} s ago: {}; nothing was changed; acquire it again",
-        ago.as_secs_f64(),
-        loss.why
-    );
+    let why = loss.why.trim_end_matches("; nothing was changed");
+    let detail =
+        format!("the lock was lost {:.1} s ago: {why}; nothing was changed; acquire it again", ago.as_secs_f64());
     Problem::new(Kind::LockLost, detail)
         .with_bytes("lock", name.bytes())
         .with("token", loss.token)

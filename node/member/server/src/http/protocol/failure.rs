@@ -74,8 +74,8 @@ pub(crate) fn restoring() -> Problem {
 fn not_primary(reason: Reason) -> Problem {
     let detail = match reason {
         Reason::Joining => {
-            let detail = "the store is a standby, and serves only stale reads after its first copy; use its primary, or run \
-                          `annulus standby promote`; nothing was changed";
+            let detail = "the store is a standby, and serves only stale reads of a complete point; use its primary; \
+                          nothing was changed";
             return Problem::temporary(Kind::Standby, detail);
         }
         Reason::HandingOver => {
