@@ -1,20 +1,48 @@
-"""The dashboards of the operator's chart. Run this file to write their JSON. With `--check`, it fails if the JSON is out of date."""
+"""The dashboards of the operator's chart. Run this file to write their JSON. With `--check`, it fails if the JSON is out of date.
+
+A panel without data shows "Unknown". A statement such as "No TLS" needs a sample that proves it.
+"""
 
 import json
 import sys
 from pathlib import Path
 
-from grafana import Column, Dashboard, chart, field, stat, states, table, text, timeline, variable
+from grafana import Column, Dashboard, Json, chart, field, stat, states, table, text, timeline, variable, with_texts
+from queries import (
+    ANY_SCRAPED,
+    CLIENTS,
+    CONDITIONS,
+    DISK_USE,
+    FIRING,
+    IMMEDIATE,
+    KEYSPACE_USE,
+    MEMBERS,
+    MEMBERS_READY,
+    NO_KEYSPACES,
+    NO_QUOTAS,
+    NONE,
+    OPERATOR,
+    QUOTA_USE,
+    STORE,
+    backup_age,
+    certificate_lifetime,
+    health,
+    missing_members,
+    of_members,
+    of_store,
+    or_else,
+    or_none,
+    or_zero,
+    quantile,
+    rate,
+    store_backup_age,
+    store_certificate_lifetime,
+    store_check_age,
+    store_state,
+    top,
+)
 
 FOLDER = Path(__file__).resolve().parents[1] / "annulus-operator" / "dashboards"
-
-STORE = 'namespace="$namespace", cluster="$cluster"'
-OPERATOR = 'job="$job"'
-# Probes, scrapes, the operator and the console's reports are not clients.
-CLIENTS = f'{STORE}, route!~"health|ready|metrics|ring|overview|top|usage|slow|audit|console.*|admin_.*"'
-# Requests for locks and watches wait on purpose, so their duration is not a latency.
-IMMEDIATE = f'{STORE}, route=~"key|list|touch|new_txn|lock_renew|renewals|etcd_(range|put|delete_range|txn)"'
-FIRING = 'alertname=~"Annulus.+", alertstate="firing"'
 
 HEALTH = states(("Healthy", "green"), ("Needs attention", "yellow"), ("Quorum at risk", "orange"), ("Unavailable", "red"))
 SHARE = field("percentunit", {0.8: "orange", 0.95: "red"}, "green", decimals=0)
@@ -30,118 +58,101 @@ NEXT_STEPS = """\
 | What causes the load? | `kubectl annulus top --cluster $cluster -n $namespace` |
 | What uses the space? | `kubectl annulus usage --cluster $cluster -n $namespace` |
 | Why are requests slow? | `kubectl annulus slow --cluster $cluster -n $namespace` |
+
+Without Kubernetes: `annulus status`, `top`, `usage` and `slow`.
 """
 
-
-def rate(metric: str, labels: str, by: str = "") -> str:
-    grouping = f" by ({by}) " if by else ""
-    return f"sum{grouping}(rate({metric}{{{labels}}}[$__rate_interval]))"
-
-
-def quantile(share: float, histogram: str, labels: str, by: str = "") -> str:
-    return f"histogram_quantile({share}, {rate(f'{histogram}_bucket', labels, f'le, {by}' if by else 'le')})"
-
-
-def top(query: str) -> str:
-    """Limits the series, because a store can have hundreds of members."""
-    return f"topk(10, {query})"
-
-
-def of_store(metric: str, labels: str) -> str:
-    """Returns a metric of the operator for each store. Two operator pods briefly report the same store during a failover."""
-    return f"max by (namespace, cluster) (annulus_operator_{metric}{{{labels}}})"
-
-
-def health(labels: str, alert_labels: str) -> str:
-    """Returns the index in `HEALTH` for each store. A store that is being created or deleted has none."""
-
-    def condition(names: str) -> str:
-        return f'annulus_operator_cluster_condition{{{labels}, condition=~"{names}"}}'
-
-    alerts = f'ALERTS{{{alert_labels}, severity!="info"}}'
-    worst = f"3 * (1 - {condition('Available')}) or 2 * {condition('QuorumAtRisk')} or {condition('Degraded|DiskPressure')} or {alerts}"
-    return f"max by (namespace, cluster) ({worst}) and on (namespace, cluster) {condition('Available')}"
-
-
-def missing_members(labels: str) -> str:
-    return f"{of_store('cluster_members', labels)} - {of_store('cluster_ready_members', labels)}"
-
-
-def backup_age(labels: str) -> str:
-    return f"time() - {of_store('backup_last_success_timestamp_seconds', labels)}"
-
-
-def certificate_lifetime(labels: str) -> str:
-    return f"{of_store('cluster_certificate_expiry_timestamp_seconds', labels)} - time()"
-
-
-DISK_USE = f"1 - annulus_disk_free_bytes{{{STORE}}} / annulus_disk_total_bytes{{{STORE}}}"
-QUOTA_USE = f"annulus_quota_used{{{STORE}}} / (annulus_quota_limit{{{STORE}}} > 0)"
-KEYSPACE_USE = f"annulus_keyspace_bytes{{{STORE}}} / annulus_keyspace_quota_bytes{{{STORE}}}"
+# Only the active operator reports stores.
+ZERO_IF_ACTIVE = f"0 * (sum(annulus_operator_is_leader{{{OPERATOR}}}) > 0)"
 REQUESTS = "annulus_http_requests_total"
 LATENCY = "annulus_http_request_duration_seconds"
 
 
+def none_is(name: str, shown: Json, color: str = "text") -> Json:
+    return with_texts(shown, {NONE: (name, color)})
+
+
 def store_health(board: Dashboard) -> None:
     failed, total = rate(REQUESTS, f'{CLIENTS}, status="5xx"'), rate(REQUESTS, CLIENTS)
-    members = f'up{{{STORE}, job="annulus"}}'
+    # A rate needs two scrapes.
+    is_idle = f"{ANY_SCRAPED} and {rate(REQUESTS, STORE)}"
     board.line(
-        stat("State", "From the operator's conditions and the firing alerts.", health(STORE, f"{STORE}, {FIRING}"), HEALTH, "Unknown"),
-        stat("Members not ready", "Members that are down or still catch up.", missing_members(STORE), ZERO_IS_GOOD),
-        stat("Requests", "Requests of clients in both APIs.", total, field("reqps"), "None"),
+        stat("State", "From the operator's conditions, or else from the members, and from the firing alerts.", store_state(), HEALTH),
+        stat(
+            "Members not ready",
+            "Members that are down or still catch up.",
+            or_else(missing_members(STORE), f"clamp_min({MEMBERS} - ({MEMBERS_READY}), 0)"),
+            ZERO_IS_GOOD,
+        ),
+        stat("Requests", "Requests of clients in both APIs.", or_else(total, f"0 * ({is_idle})"), field("reqps")),
         stat(
             "Failed requests",
             "Share of responses with a status of 500 or more. Quotas and rate limits are not included.",
-            f"({failed} or 0 * {total}) / ({total} > 0)",
-            field("percentunit", {0.001: "orange", 0.01: "red"}, "green"),
-            "No requests",
+            or_none(f"({failed} or 0 * {total}) / ({total} > 0)", is_idle),
+            none_is("No requests", field("percentunit", {0.001: "orange", 0.01: "red"}, "green")),
         ),
         stat(
             "Latency, p99",
             "Reads, writes, transactions and renewals. Waiting for locks is not included.",
-            f"{quantile(0.99, LATENCY, IMMEDIATE)} >= 0",
-            field("s", {0.1: "orange", 1: "red"}, "green"),
-            "No requests",
+            or_none(f"{quantile(0.99, LATENCY, IMMEDIATE)} >= 0", f"{is_idle} unless {rate(REQUESTS, IMMEDIATE)} > 0"),
+            none_is("No requests", field("s", {0.1: "orange", 1: "red"}, "green")),
         ),
         stat("Fullest disk", "A full disk rejects writes that need space.", f"max({DISK_USE})", SHARE),
         height=4,
     )
+    targets = f'up{{{STORE}, job="annulus"}}'
     board.line(
-        stat("Fullest quota", "Of all prefixes and keyspaces.", f"max({QUOTA_USE} or {KEYSPACE_USE})", SHARE, "No quotas"),
-        stat("Moves left", "Replicas that must still move to another member.", of_store("cluster_moves_left", STORE), field()),
-        stat("Age of last backup", "Newest complete backup of any schedule.", backup_age(STORE), AGE, "No backup"),
         stat(
-            "Age of last check",
-            "Last complete comparison of all replicas.",
-            f"time() - ({of_store('cluster_last_check_timestamp_seconds', STORE)} > 0)",
-            AGE,
-            "No check yet",
+            "Fullest quota",
+            "Of all prefixes and keyspaces.",
+            or_none(f"max({QUOTA_USE} or {KEYSPACE_USE})", f"({NO_QUOTAS}) and ({NO_KEYSPACES})"),
+            none_is("No quotas", SHARE),
         ),
-        stat("Certificate expires in", "The store stops when it expires.", certificate_lifetime(STORE), REMAINING, "No TLS"),
+        stat(
+            "Moves left",
+            "Replicas that must still move to another member.",
+            or_else(of_store("cluster_moves_left", STORE), of_members("max", "store_moves_left")),
+            field(),
+        ),
+        stat(
+            "Age of last backup",
+            "Newest complete backup, or newest point of a continuous archive.",
+            store_backup_age(),
+            none_is("None known", AGE),
+        ),
+        stat("Age of last check", "Last complete comparison of all replicas.", store_check_age(), none_is("No check yet", AGE)),
+        stat(
+            "Certificate expires in",
+            "The store stops when it expires.",
+            store_certificate_lifetime(),
+            with_texts(REMAINING, {NONE: ("No TLS", "text"), 0: ("Expired", "red")}),
+        ),
         stat(
             "Members not scraped",
-            "The charts below lack these members. A store that requires TLS or credentials needs metrics.podMonitor.secureStores.",
-            f"count({members}) - sum({members})",
+            "The charts below lack these members. docs/monitoring.md has the settings, also for TLS and credentials.",
+            f"({MEMBERS} > count({targets}) or count({targets})) - sum({targets})",
             ZERO_IS_GOOD,
-            "No PodMonitor",
         ),
         height=3,
     )
+
+
+def store_conditions(board: Dashboard) -> None:
     conditions = f"annulus_operator_cluster_condition{{{STORE}, condition=~"
     good, bad = f'{conditions}"Available|DataIntact|SecurityReady|VolumesCanGrow"}}', f'{conditions}"QuorumAtRisk|Degraded|DiskPressure"}}'
+    by_members = " or ".join(f'label_replace({query}, "condition", "{name}", "", "")' for name, query in CONDITIONS.items())
     board.line(
         table(
             "Firing alerts",
-            "docs/troubleshooting.md has a section for each alert.",
+            "Prometheus must have loaded the rules. docs/troubleshooting.md has a section for each alert.",
             {"alertname": "Alert", "severity": "Severity"},
             [Column("Count", f"count by (alertname, severity) (ALERTS{{{STORE}, {FIRING}}})", field())],
-            "No alerts",
         ),
         timeline(
             "Conditions",
             "Red while a condition reports a problem. Blue while a gate blocks the operator's next step.",
             {
-                "{{condition}}": f"max by (condition) (1 - {good} or {bad})",
+                "{{condition}}": f"max by (condition) (1 - {good} or {bad} or {by_members})",
                 "Waits: {{gate}}": f"2 * max by (gate) (annulus_operator_cluster_waits{{{STORE}}})",
             },
             states(("Good", "green"), ("Problem", "red"), ("Waiting", "blue")),
@@ -160,9 +171,8 @@ def store_requests(board: Dashboard) -> None:
         chart(
             "Errors by type",
             "docs/troubleshooting.md explains each type. Missing keys and failed conditions are normal for many applications.",
-            {"{{type}}": f"{rate('annulus_http_problems_total', STORE, 'type')} > 0"},
+            {"{{type}}": or_zero(f"{rate('annulus_http_problems_total', STORE, 'type')} > 0", "type", "no errors", rate(REQUESTS, STORE))},
             "reqps",
-            empty="No errors",
         ),
         chart(
             "Latency",
@@ -199,6 +209,7 @@ def store_requests(board: Dashboard) -> None:
 
 
 def store_space(board: Dashboard) -> None:
+    quotas = top(f"max by (prefix, resource) ({QUOTA_USE})")
     board.heading("Space")
     board.line(
         chart(
@@ -217,16 +228,14 @@ def store_space(board: Dashboard) -> None:
         chart(
             "Fullest quotas of prefixes",
             "At 100 %, writes under the prefix fail. Reads and deletes continue.",
-            {"{{prefix}} ({{resource}})": top(f"max by (prefix, resource) ({QUOTA_USE})")},
+            {"{{quota}}": or_zero(f'label_join({quotas}, "quota", ": ", "resource", "prefix")', "quota", "no quotas", NO_QUOTAS)},
             "percentunit",
-            empty="No quotas",
         ),
         chart(
             "Fullest keyspaces",
             "At 100 %, a keyspace rejects new keys, larger values, leases and locks.",
-            {"{{keyspace}}": top(f"max by (keyspace) ({KEYSPACE_USE})")},
+            {"{{keyspace}}": or_zero(top(f"max by (keyspace) ({KEYSPACE_USE})"), "keyspace", "no keyspaces", NO_KEYSPACES)},
             "percentunit",
-            empty="No keyspaces",
         ),
     )
 
@@ -275,8 +284,11 @@ def store_members(board: Dashboard) -> None:
     board.line(
         chart(
             "Members",
-            "As the operator sees them.",
-            {"all": of_store("cluster_members", STORE), "ready": of_store("cluster_ready_members", STORE)},
+            "As the operator sees them, or else as they report themselves.",
+            {
+                "all": or_else(of_store("cluster_members", STORE), MEMBERS),
+                "ready": or_else(of_store("cluster_ready_members", STORE), MEMBERS_READY),
+            },
         ),
         chart("Members with the most leaders", "Leaders move when a member fails or restarts.", {"{{pod}}": top(total("lane_leaders"))}),
         chart(
@@ -316,14 +328,13 @@ def store_members(board: Dashboard) -> None:
 
 def store_faults(board: Dashboard) -> None:
     board.heading("Slow members and broken links")
-    faults = f"max by (name, other, cause) (annulus_fault{{{STORE}}})"
+    faults = f'label_join(max by (name, other, cause) (annulus_fault{{{STORE}}}), "fault", " ", "name", "other", "cause")'
     board.line(
         timeline(
             "Faults",
             "The member, or both ends of a link, and the cause. docs/troubleshooting.md#faults has the remedies.",
-            {"{{members}} ({{cause}})": f'label_join({faults}, "members", " ", "name", "other")'},
+            {"{{fault}}": or_zero(faults, "fault", "no faults", ANY_SCRAPED)},
             states(("Good", "green"), ("Fault", "red")),
-            "No faults",
         ),
         chart(
             "Slowest syncs, p99",
@@ -351,7 +362,7 @@ def store() -> Dashboard:
     known = '__name__=~"annulus_operator_cluster_members|annulus_member"'
     variables = [variable("namespace", "Namespace", f"{{{known}}}"), variable("cluster", "Store", f'{{{known}, namespace="$namespace"}}')]
     board = Dashboard("annulus-store", "Annulus / Store", "Health, requests, space and members of one store.", variables)
-    for section in (store_health, store_requests, store_space, store_coordination, store_members, store_faults):
+    for section in (store_health, store_conditions, store_requests, store_space, store_coordination, store_members, store_faults):
         section(board)
     return board
 
@@ -359,24 +370,33 @@ def store() -> Dashboard:
 def operator_stores(board: Dashboard) -> None:
     states_of_stores = health(OPERATOR, FIRING)
     board.line(
-        stat("Stores", "StorageClusters that this operator manages.", f"count({of_store('cluster_members', OPERATOR)})", field(), "0"),
+        stat(
+            "Stores",
+            "StorageClusters that this operator manages.",
+            or_else(f"count({of_store('cluster_members', OPERATOR)})", ZERO_IF_ACTIVE),
+            field(),
+        ),
         stat(
             "Unavailable stores",
             "Some or all of their keys can't be used.",
-            f"sum(({states_of_stores}) == bool 3)",
+            or_else(f"sum(({states_of_stores}) == bool 3)", ZERO_IF_ACTIVE),
             field(colors={1: "red"}, base="green"),
-            "0",
         ),
-        stat("Stores that are not healthy", "Includes the unavailable stores.", f"sum(({states_of_stores}) > bool 0)", ZERO_IS_GOOD, "0"),
+        stat(
+            "Stores that are not healthy",
+            "Includes the unavailable stores.",
+            or_else(f"sum(({states_of_stores}) > bool 0)", ZERO_IF_ACTIVE),
+            ZERO_IS_GOOD,
+        ),
         stat(
             "Active operators",
             "Without an active operator, stores keep serving, but this dashboard has no data about them.",
             f"sum(annulus_operator_is_leader{{{OPERATOR}}})",
             field(colors={1: "green", 2: "orange"}, base="red"),
-            "None",
         ),
         height=4,
     )
+    waits = f"max by (namespace, cluster, gate) (annulus_operator_cluster_waits{{{OPERATOR}}})"
     link = "/d/annulus-store?var-namespace=${__data.fields.Namespace}&var-cluster=${__data.fields.Store}"
     board.line(
         table(
@@ -391,7 +411,6 @@ def operator_stores(board: Dashboard) -> None:
                 Column("Age of last backup", backup_age(OPERATOR), AGE),
                 Column("Certificate expires in", certificate_lifetime(OPERATOR), REMAINING),
             ],
-            "No stores",
             {"Store": link + "&${datasource:queryparam}&${__url_time_range}"},
         )
     )
@@ -401,14 +420,16 @@ def operator_stores(board: Dashboard) -> None:
             "docs/troubleshooting.md has a section for each alert.",
             {"alertname": "Alert", "severity": "Severity", "namespace": "Namespace", "cluster": "Store"},
             [Column("Count", f"count by (alertname, severity, namespace, cluster) (ALERTS{{{FIRING}}})", field())],
-            "No alerts",
         ),
         timeline(
             "Gates",
             "Reasons for which the operator delays its next step. docs/troubleshooting.md has a section for each gate.",
-            {"{{namespace}}/{{cluster}}: {{gate}}": f"max by (namespace, cluster, gate) (annulus_operator_cluster_waits{{{OPERATOR}}})"},
+            {
+                "{{wait}}": or_zero(
+                    f'label_join({waits}, "wait", " / ", "namespace", "cluster", "gate")', "wait", "no store waits", ZERO_IF_ACTIVE
+                )
+            },
             states(("Open", "green"), ("Waiting", "blue")),
-            "No store waits",
         ),
         height=7,
     )
@@ -416,6 +437,7 @@ def operator_stores(board: Dashboard) -> None:
 
 def operator_standbys(board: Dashboard) -> None:
     lag = f"time() - {of_store('standby_point_timestamp_seconds', OPERATOR)}"
+    behind = top(f"clamp_min({lag} - {of_store('standby_delay_seconds', OPERATOR)}, 0)")
     board.heading("Standbys")
     board.line(
         table(
@@ -427,14 +449,16 @@ def operator_standbys(board: Dashboard) -> None:
                 Column("Age of last point", lag, AGE),
                 Column("Delay", of_store("standby_delay_seconds", OPERATOR), field("s", decimals=0)),
             ],
-            "No standbys",
         ),
         chart(
             "Lag of standbys",
             "Age of the last point, without the delay. The operator reads the point every ten seconds.",
-            {"{{namespace}}/{{cluster}}": top(f"clamp_min({lag} - {of_store('standby_delay_seconds', OPERATOR)}, 0)")},
+            {
+                "{{store}}": or_zero(
+                    f'label_join({behind}, "store", "/", "namespace", "cluster")', "store", "no standby with a point", ZERO_IF_ACTIVE
+                )
+            },
             "s",
-            empty="No standbys",
         ),
         height=7,
     )
@@ -461,7 +485,6 @@ def operator_resources(board: Dashboard) -> None:
                 Column("Archiving", highest("backup_archiving", schedule), yes),
                 Column("Verified", highest("backup_verified", schedule), yes),
             ],
-            "No schedules",
         ),
         table(
             "Keyspaces",
@@ -472,7 +495,6 @@ def operator_resources(board: Dashboard) -> None:
                 Column("Size", highest("keyspace_bytes", keyspace), field("bytes")),
                 Column("Use of quota", f"{highest('keyspace_bytes', keyspace)} / {highest('keyspace_quota_bytes', keyspace)}", SHARE),
             ],
-            "No keyspaces",
         ),
         height=7,
     )
@@ -481,17 +503,17 @@ def operator_resources(board: Dashboard) -> None:
             "Sidecars",
             "Pods with a sidecar by its version, and pods that request a sidecar but have none.",
             {
-                "{{version}}": f"sum by (version) ({highest('sidecars', 'namespace, cluster, version')})",
+                "{{version}}": or_zero(
+                    f"sum by (version) ({highest('sidecars', 'namespace, cluster, version')})", "version", "no sidecars", ZERO_IF_ACTIVE
+                ),
                 "missing": f"sum({of_store('sidecars_missing', OPERATOR)})",
             },
-            empty="No sidecars",
         ),
         chart(
             "Pods reviewed by the webhook",
             "A pod with the outcome failed starts without its sidecar, or is rejected.",
-            {"{{outcome}}": rate("annulus_operator_injections_total", OPERATOR, "outcome")},
+            {"{{outcome}}": or_zero(rate("annulus_operator_injections_total", OPERATOR, "outcome"), "outcome", "no pods", ZERO_IF_ACTIVE)},
             "ops",
-            empty="No pods",
         ),
         height=7,
     )

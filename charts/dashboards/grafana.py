@@ -11,6 +11,8 @@ Queries = Mapping[str, str]
 Colors = Mapping[float, str]
 
 GRID_COLUMNS = 24
+# The texts of panels without data. They state nothing about a store, because a failed scrape has the same result.
+UNKNOWN, NO_ROWS = "Unknown", "None reported"
 DATA_SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 LEGEND = {"showLegend": True, "displayMode": "list", "placement": "bottom", "calcs": []}
 
@@ -32,8 +34,13 @@ def field(unit: str = "short", colors: Colors | None = None, base: str = "text",
 
 def states(*names: tuple[str, str]) -> Json:
     """Returns a format that shows the values 0, 1, … as these texts and colors."""
-    options = {str(value): {"text": text, "color": color, "index": value} for value, (text, color) in enumerate(names)}
-    return field(color={"mode": "fixed", "fixedColor": "text"}, mappings=[{"type": "value", "options": options}])
+    return with_texts(field(color={"mode": "fixed", "fixedColor": "text"}), dict(enumerate(names)))
+
+
+def with_texts(shown: Json, texts: Mapping[int, tuple[str, str]]) -> Json:
+    """Returns a format that replaces these values with a text and a color."""
+    options = {str(value): {"text": text, "color": color, "index": index} for index, (value, (text, color)) in enumerate(texts.items())}
+    return {**shown, "mappings": [{"type": "value", "options": options}]}
 
 
 def _panel(kind: str, title: str, description: str, queries: Queries, defaults: Json, options: Json, **target: object) -> Json:
@@ -47,17 +54,13 @@ def _panel(kind: str, title: str, description: str, queries: Queries, defaults: 
         "description": description,
         "datasource": DATA_SOURCE,
         "targets": targets,
-        "fieldConfig": {"defaults": defaults, "overrides": []},
+        "fieldConfig": {"defaults": {"noValue": UNKNOWN, **defaults}, "overrides": []},
         "options": options,
     }
 
 
-def _if_empty(text: str | None) -> Json:
-    return {"noValue": text} if text else {}
-
-
-def stat(title: str, description: str, query: str, shown: Json, empty: str | None = None) -> Json:
-    """Returns a panel with one current value. `empty` replaces a missing value."""
+def stat(title: str, description: str, query: str, shown: Json) -> Json:
+    """Returns a panel with one current value."""
     options = {
         "reduceOptions": {"calcs": ["lastNotNull"], "fields": "", "values": False},
         "colorMode": "value",
@@ -69,13 +72,16 @@ def stat(title: str, description: str, query: str, shown: Json, empty: str | Non
         "showPercentChange": False,
         "percentChangeColorMode": "standard",
     }
-    return _panel("stat", title, description, {title: query}, shown | _if_empty(empty), options, instant=True, range=False)
+    # Otherwise a missing value has the base color of the format, which is often green or red.
+    missing = {"type": "special", "options": {"match": "null", "result": {"text": UNKNOWN, "color": "text", "index": 100}}}
+    shown = {**shown, "mappings": [*shown.get("mappings", []), missing]}
+    return _panel("stat", title, description, {title: query}, shown, options, instant=True, range=False)
 
 
-def chart(title: str, description: str, queries: Queries, unit: str = "short", stacked: bool = False, empty: str | None = None) -> Json:
+def chart(title: str, description: str, queries: Queries, unit: str = "short", stacked: bool = False) -> Json:
     """Returns a line chart. A chart of shares goes up to 100 %, and has a line at 80 %."""
     custom: Json = {"fillOpacity": 30 if stacked else 0, "showPoints": "never", "stacking": {"mode": "normal" if stacked else "none"}}
-    defaults: Json = {"unit": unit, "min": 0, "color": {"mode": "palette-classic"}, "custom": custom, **_if_empty(empty)}
+    defaults: Json = {"unit": unit, "min": 0, "color": {"mode": "palette-classic"}, "custom": custom}
     if unit == "percentunit":
         custom |= {"axisSoftMax": 1, "thresholdsStyle": {"mode": "dashed"}}
         defaults["thresholds"] = field(colors={0.8: "orange"}, base="transparent")["thresholds"]
@@ -83,11 +89,11 @@ def chart(title: str, description: str, queries: Queries, unit: str = "short", s
     return _panel("timeseries", title, description, queries, defaults, options, range=True)
 
 
-def timeline(title: str, description: str, queries: Queries, shown: Json, empty: str | None = None) -> Json:
+def timeline(title: str, description: str, queries: Queries, shown: Json) -> Json:
     """Returns a panel with one bar of states for each series."""
     legend, tooltip = {**LEGEND, "showLegend": False}, {"mode": "single", "sort": "none"}
     options = {"mergeValues": True, "showValue": "never", "rowHeight": 0.8, "legend": legend, "tooltip": tooltip}
-    return _panel("state-timeline", title, description, queries, shown | _if_empty(empty), options, range=True)
+    return _panel("state-timeline", title, description, queries, shown, options, range=True)
 
 
 def table(
@@ -95,7 +101,6 @@ def table(
     description: str,
     labels: Mapping[str, str],
     columns: Sequence[Column],
-    empty: str | None = None,
     links: Mapping[str, str] | None = None,
 ) -> Json:
     """Returns a table of current values. `labels` has the titles of the first columns, and `links` the URLs of some of them."""
@@ -105,7 +110,7 @@ def table(
         title,
         description,
         queries,
-        _if_empty(empty),
+        {"noValue": NO_ROWS},
         {"showHeader": True, "frameIndex": 0},
         instant=True,
         range=False,

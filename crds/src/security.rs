@@ -271,7 +271,7 @@ impl Default for KeyspaceLimits {
     }
 }
 
-/// Security settings that are in effect.
+/// Security settings that are in effect. Until status.clusterId is set, no store exists, and clients, tlsClients and tlsMembers have no meaning.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SecurityStatus {

@@ -76,7 +76,7 @@ pub struct Subject {
     pub user: Option<String>,
 }
 
-/// Rights on keys, on locks, or on the store.
+/// Rights on keys, on locks, on all keyspaces, or on the store.
 #[derive(Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(not(feature = "kubernetes"), derive(JsonSchema))]
 #[cfg_attr(feature = "kubernetes", derive(KubeSchema))]
@@ -85,7 +85,9 @@ pub struct Subject {
     validation = Rule::new("!has(self.keys) || !has(self.locks)").message("an entry can have either keys or locks: use two entries to grant both"),
     validation = Rule::new("!has(self.keys) || self.can.all(it, it in ['read', 'write'])").message("the only rights on keys are read and write"),
     validation = Rule::new("!has(self.locks) || self.can.all(it, it in ['hold', 'inspect'])").message("the only rights on locks are hold and inspect"),
-    validation = Rule::new("has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])")
+    validation = Rule::new("!has(self.keyspace) || (!has(self.keys) && !has(self.locks) && 'read' in self.can && self.can.all(it, it in ['read', 'write']))")
+        .message("an entry with keyspace has neither keys nor locks, and its rights are [read] or [read, write]"),
+    validation = Rule::new("has(self.keys) || has(self.locks) || has(self.keyspace) || self.can.all(it, it in ['admin', 'metrics'])")
         .message("read and write require a prefix in keys, and hold and inspect require a prefix in locks; an empty \
          prefix matches everything"),
 ))]
@@ -98,12 +100,18 @@ pub struct Grant {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub locks: Option<String>,
+    /// The only value is "*": all keyspaces, for calls that name theirs, such as `annulus get --keyspace`. Only a
+    /// StorageAccess in the store's namespace can grant it, and only together with another entry. Example: *.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1), pattern(r"^\*$"))]
+    pub keyspace: Option<String>,
     /// Allowed operations.
     ///
     /// - With `keys`: read (get and list keys, use them in conditions) and write (put and delete keys).
     /// - With `locks`: hold (acquire, renew and release locks, use them as fences) and inspect (see holders and
     ///   queues).
-    /// - With neither: admin (use the admin port) and metrics (read metrics).
+    /// - With `keyspace`: read, or read and write.
+    /// - With none of these: admin (use the admin port) and metrics (read metrics).
     #[schemars(length(min = 1, max = 6))]
     pub can: Vec<Can>,
 }
@@ -152,17 +160,50 @@ pub struct StorageAccessStatus {
 }
 
 impl StorageAccessSpec {
-    /// Converts a resource in `namespace` to an access rule. Does not check the limits of that namespace.
+    /// Converts a resource in `namespace` to an access rule. Does not check the limits of that namespace. The rule
+    /// lacks the rights of [`Self::all_keyspaces`].
     ///
     /// # Errors
     ///
     /// Returns the first validation error, with the name of its field.
     pub fn rule(&self, namespace: &str) -> Result<annulus_access::Rule, annulus_access::Invalid> {
         let subjects = self.subjects.iter().map(|subject| subject.resolve(namespace));
-        let rule =
-            annulus_access::Rule { subjects: subjects.collect(), allow: self.allow.iter().map(Into::into).collect() };
-        rule.validate().map_err(|reason| annulus_access::Invalid(format!("spec: {reason}")))?;
+        let invalid = |reason: String| annulus_access::Invalid(format!("spec: {reason}"));
+        for (index, grant) in self.allow.iter().enumerate() {
+            grant.validate().map_err(|reason| invalid(format!("allow[{index}]: {reason}")))?;
+        }
+        let allow: Vec<_> = self.allow.iter().filter(|grant| grant.keyspace.is_none()).map(Into::into).collect();
+        if allow.is_empty() && !self.allow.is_empty() {
+            let reason = "`allow` needs an entry without `keyspace` too, such as {can: [metrics]}. An operator of an older \
+                          release can revoke the right on all keyspaces only together with another one";
+            return Err(invalid(reason.to_owned()));
+        }
+        let rule = annulus_access::Rule { subjects: subjects.collect(), allow };
+        rule.validate().map_err(invalid)?;
         Ok(rule)
+    }
+
+    /// Returns the rights on all keyspaces of a valid resource in `namespace`.
+    pub fn all_keyspaces(&self, namespace: &str) -> Option<annulus_access::PrefixRule> {
+        let grants = self.allow.iter().filter(|grant| grant.keyspace.is_some());
+        let allow: Vec<_> =
+            grants.map(|grant| annulus_access::Grant { keys: Some(String::new()), ..grant.into() }).collect();
+        let subjects = self.subjects.iter().map(|subject| subject.resolve(namespace));
+        (!allow.is_empty())
+            .then(|| annulus_access::PrefixRule::new(subjects.collect(), annulus_access::ALL_KEYSPACES, allow))
+    }
+}
+
+impl Grant {
+    /// `keyspace` excludes `keys`. An older CRD drops `keyspace`, and the entry would then grant keys of `/v1`.
+    fn validate(&self) -> Result<(), String> {
+        let Some(keyspace) = &self.keyspace else { return annulus_access::Grant::from(self).validate() };
+        let has_rights =
+            self.can.contains(&Can::Read) && self.can.iter().all(|can| matches!(can, Can::Read | Can::Write));
+        if keyspace == annulus_access::ALL_KEYSPACES && self.keys.is_none() && self.locks.is_none() && has_rights {
+            return Ok(());
+        }
+        Err("`keyspace` must be \"*\", with [read] or [read, write], and without `keys` and `locks`".to_owned())
     }
 }
 

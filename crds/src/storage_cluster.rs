@@ -603,6 +603,8 @@ pub struct StorageClusterStatus {
     /// - Available: the store serves all keys through its Service.
     /// - Progressing: the operator is applying a change.
     /// - Degraded: a member is missing, not ready or slow, or a link between members is down.
+    /// - Healthy: the store reports no problem. Otherwise the message has the findings that `kubectl annulus status` and the
+    ///   console show, such as a full quota.
     /// - RingBalanced: no replicas remain to be moved between members.
     /// - ZonesBalanced: the members are spread evenly over the zones.
     /// - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails

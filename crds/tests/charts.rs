@@ -381,7 +381,7 @@ fn invalid_values_are_rejected() {
 /// Copies the operator's chart and replaces its values.yaml.
 fn with_defaults(name: &str, values: &str) -> PathBuf {
     let (from, to) = (chart("annulus-operator"), Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
-    for folder in [from.clone(), from.join("templates"), from.join("dashboards")] {
+    for folder in [from.clone(), from.join("templates"), from.join("dashboards"), from.join("rules")] {
         std::fs::create_dir_all(to.join(folder.strip_prefix(&from).unwrap())).unwrap();
         for file in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file())
         {

@@ -71,15 +71,16 @@ class ConsoleCase(unittest.TestCase):
         query = "&".join(f"{name}={quote(value)}" for name, value in parameters.items())
         self.tab.open(f"{self.origin}/ui/#/{page}{'?' if query else ''}{query}")
 
+    def connect(self) -> http.client.HTTPConnection:
+        """Returns a connection to the first member."""
+        host, port = self.store.members[0].client_port.pair
+        if self.tls:
+            return http.client.HTTPSConnection(host, port, timeout=PATIENCE_SECONDS, context=self.tls)
+        return http.client.HTTPConnection(host, port, timeout=PATIENCE_SECONDS)
+
     def send(self, method: str, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None) -> "Reply":
         """Sends one request to the first member."""
-        host, port = self.store.members[0].client_port.pair
-        connection = (
-            http.client.HTTPSConnection(host, port, timeout=PATIENCE_SECONDS, context=self.tls)
-            if self.tls
-            else http.client.HTTPConnection(host, port, timeout=PATIENCE_SECONDS)
-        )
-        with closing(connection):
+        with closing(self.connect()) as connection:
             connection.request(method, path, body, dict(headers or {}))
             return Reply(connection.getresponse())
 

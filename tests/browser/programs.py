@@ -28,6 +28,8 @@ CHROMIUM_FLAGS = [
 # Apart from `listen` and `proxy_pass`, this only keeps the process in the foreground and its files in one folder.
 NGINX_CONFIGURATION = """
 daemon off;
+# A user namespace has no other user. Without root, nginx ignores this.
+user root;
 master_process off;
 pid nginx.pid;
 events {{}}

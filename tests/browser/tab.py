@@ -63,11 +63,12 @@ class Tab:
                 self.errors.append(f"{entry['text']} {url}")
         elif event == "Fetch.requestPaused":
             body = next(body for path, body in self._mocks.items() if path in data["request"]["url"])()
-            response = {"requestId": data["requestId"], "responseCode": 200, "body": b64encode(json.dumps(body).encode()).decode()}
+            status = body if isinstance(body, int) else 200
+            response = {"requestId": data["requestId"], "responseCode": status, "body": b64encode(json.dumps(body).encode()).decode()}
             self._browser.start("Fetch.fulfillRequest", response, self._session)
 
     def mock(self, bodies: dict[str, Callable[[], object]]) -> None:
-        """Responds to the requests for these paths in place of the store."""
+        """Responds to the requests for these paths in place of the store. A number is a status."""
         self._mocks = bodies
         self.call("Fetch.enable", patterns=[{"urlPattern": f"*{path}*"} for path in bodies])
 
@@ -137,6 +138,15 @@ class Tab:
         self.click(label)
         self.evaluate("document.activeElement.select()")
         self.type(text)
+
+    def select(self, label: str, value: str) -> None:
+        """Chooses an option of a list as soon as it has that option."""
+        script = f"""((list, value) => {{
+            if (![...(list?.options ?? [])].some((option) => option.value === value)) return false;
+            list.value = value;
+            return list.dispatchEvent(new Event('change'));
+        }})(document.querySelector('select[aria-label="{label}"]'), {json.dumps(value)})"""
+        self.wait(f"the list {label!r} has the option {value!r}", lambda: self.evaluate(script))
 
     def type(self, text: str) -> None:
         self.call("Input.insertText", text=text)

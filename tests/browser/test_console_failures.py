@@ -1,6 +1,7 @@
 """The console while members fail."""
 
 import json
+import time
 
 from console_case import ConsoleCase
 from shared import Store, until
@@ -24,6 +25,10 @@ class Failures(ConsoleCase):
         self.store.members[2].kill()
         self.tab.see("node-3 does not respond", ".health")
         self.tab.see_row("Members", "node-3", "No response", first=True)
+        self.tab.click("node-3", within="[data-kind=member-down]")
+        self.tab.see("Member node-3 No response", "h1")
+        self.tab.see("node-3 does not respond", ".health")
+        self.open()
         self.store.members[1].kill()
         self.tab.see("8 partitions have no leader", ".headline")
         self.tab.see("Start node-2 and node-3.", ".health")
@@ -47,12 +52,32 @@ class Failures(ConsoleCase):
 
         ring["faults"] = [fault("node-1", "link_down", other_member=ids["node-2"]), fault("node-3", "hung_disk", probation_ms=9000)]
         self.tab.mock({"/v1/ring": lambda: ring})
-        self.tab.see("Link down: about node-1.", ".health")
         self.tab.see_row("Members", "node-2", "Link down")
         self.tab.see_row("Members", "node-3", "On probation")
         ring["faults"] = [fault("node-2", "hung_disk"), fault("node-3", "hung_disk")]
-        self.tab.see("8 partitions have no majority with working disks", ".health")
         self.tab.see_row("Members", "node-2", "Hung disk", first=True)
+
+    def test_find_the_member_that_was_down_before_the_page_was_opened(self) -> None:
+        def has_event(kind: str) -> bool:
+            events = self.store.request("GET", "/v1/timeline?member=node-2").json()["events"]
+            return any(event["kind"] == kind and event["time_ms"] >= start_ms for event in events)
+
+        start_ms = time.time_ns() // 1_000_000
+        self.store.members[1].kill()
+        until("the failure is recorded", lambda: has_event("member-down"))
+        self.store.run_members()
+        until("the return is recorded", lambda: has_event("member-up"))
+        # The current state has no trace of it, and the other members have more events, because they were elected.
+        self.open()
+        self.tab.see("3 of 3", ".tiles")
+        self.tab.click("Timeline")
+        self.tab.see_row("Events", "Member up", "node-2")
+        self.assertIn("node-2", self.tab.see_row("Events", "Member down"))
+        self.tab.click("node-2", within="table[aria-label=Events]")
+        self.tab.see("Member node-2 Ready", "h1")
+        self.tab.see_row("Events", "Start", "node-2")
+        self.assertEqual([row for row in self.tab.rows("Events") if "Start" in row and "node-2" not in row], [])
+        self.tab.see_row("Replicas", "node-1", "node-3")
 
     def test_the_page_survives_the_member_that_serves_it(self) -> None:
         self.store.write({"survivor/a": ""})

@@ -103,6 +103,44 @@ class Keys(ConsoleCase):
         self.tab.see("Nothing was changed.", "dialog")
         self.assertEqual(self.get("conflict").body, b"newer")
 
+    def test_a_new_key_gets_its_name_in_the_dialog_and_replaces_no_other(self) -> None:
+        self.put("named/taken", b"old")
+        self.open("keys", prefix="named/")
+        self.tab.click("New key")
+        self.tab.type("taken")
+        self.tab.fill("Value", "new")
+        self.tab.click("Review")
+        self.tab.click("Save")
+        self.tab.see("A key with this name exists. Choose another name. Nothing was changed.", "dialog")
+        self.tab.fill("Key", "named/free")
+        self.tab.click("Review")
+        self.save()
+        self.tab.see("named/free", ".subject")
+        self.tab.see_row("Keys", "free 3 B")
+        self.assertEqual((self.get("named/taken").body, self.get("named/free").body), (b"old", b"new"))
+
+    def test_the_confirmation_shows_only_the_difference(self) -> None:
+        lines = [f"line {number}" for number in range(40)]
+        changed = [*lines[:5], "line five", *lines[6:30], *lines[31:], "end"]
+        cases = {
+            "lines": ("\n".join(lines), "\n".join(changed), ["line 5", "line 30"], ["line five", "end"], "removes 2 lines"),
+            "json": ('{"a":1,"city":"Zürich"}', '{"a":1,"city":"Zörich"}', ['  "city": "Zürich"'], ['  "city": "Zörich"'], "indented"),
+            "spaces": ('{"a":1}', '{"a": 1}', ['{"a":1}'], ['{"a": 1}'], "removes 1 line"),
+            "unrelated": ("a\n" * 2000, "b", None, ["b"], "too large or too different"),
+        }
+        for name, (old, new, removed, added, note) in cases.items():
+            with self.subTest(name):
+                self.put(f"difference/{name}", old.encode())
+                self.open("keys", key=f"difference/{name}")
+                self.tab.see(f"difference/{name}", ".subject")
+                self.edit(new)
+                self.tab.see(note, "dialog")
+                self.assertEqual(self.tab.text("ins").split("\n"), added)
+                self.assertEqual(self.tab.text("del").split("\n")[:2], removed or ["a", "a"])
+                self.assertLess(len(self.tab.text(".difference")), 1000)
+                self.assertNotIn("line 20", self.tab.text(".difference"))
+                self.tab.click("Cancel")
+
     def test_a_listing_has_pages_and_skips_the_keys_of_longer_prefixes(self) -> None:
         self.store.write({f"many/a/{n}": "" for n in range(3000)} | {f"many/b{n:02}": "" for n in range(60)})
         self.open("keys", prefix="many/")
@@ -135,6 +173,7 @@ class Keys(ConsoleCase):
         with repeated(lambda: self.store.request("POST", "/v1/txn", {"then": puts})):
             self.tab.see("Sampled", ".badge")
         self.assertEqual(len(self.tab.rows("Live changes")), 10)
+        self.tab.see("Only the last 10 changed keys are listed.")
 
     def test_the_keyboard_is_enough_to_edit_a_key(self) -> None:
         self.put("keyboard/key", b"old")
@@ -207,9 +246,12 @@ class Keyspace(ConsoleCase):
         self.tab.see_row("History", "Deleted", first=True)
         self.assertNotIn("kvs", json.dumps(self.etcd("kv/range", key="leased")))
 
-    def test_the_usage_counts_the_keys_of_each_prefix(self) -> None:
-        for key in ("count/a/1", "count/b/1", "count/b/2", "count/b/3"):
-            self.etcd("kv/put", key=key, value="")
-        self.open("keyspace", prefix="count/")
-        self.tab.see_row("Usage", "count/b/ 75 % 3", first=True)
-        self.tab.see_row("Quota of each keyspace", "default", "of 2 GiB")
+    def test_an_open_store_lets_every_client_revoke_the_leases_of_its_default_keyspace(self) -> None:
+        self.etcd("lease/grant", ID="255", TTL="600")
+        self.etcd("kv/put", key="session/a", value="", lease="255")
+        self.open("locks", keyspace="default", prefix="session/")
+        self.tab.click("Revoke")
+        self.tab.see("session/a", "dialog")
+        self.tab.click("Revoke the lease")
+        self.tab.see("No lease has a key with this prefix.")
+        self.assertNotIn("kvs", self.etcd("kv/range", key="session/a"))

@@ -2,10 +2,11 @@
 
 import json
 from contextlib import closing
+from http.client import HTTPConnection
 
 import large_store
 from console_case import ConsoleCase, repeated, shared_browser
-from shared import Store, send, throughout
+from shared import PATIENCE_SECONDS, Store, send, throughout
 from tab import Tab
 from web_page import Site
 
@@ -18,7 +19,7 @@ class Page(ConsoleCase):
     def test_the_overview_shows_the_health_the_ring_and_the_traffic(self) -> None:
         self.tab.open(f"{self.origin}/ui")
         # The disk of the machine that runs the test can be nearly full.
-        self.tab.wait("the health is shown", lambda: self.tab.text(".headline").startswith(("The store is healthy", "The disk of node-1")))
+        self.tab.wait("the health is shown", lambda: self.tab.text(".headline").startswith(("The store is healthy", "Disks are full")))
         self.tab.see_row("Members", "node-1", "Ready", "free")
         with repeated(lambda: self.get("traffic")):
             self.tab.wait("the chart has the requests", lambda: self.tab.text(".chart .legend b").split("\n")[0] not in ("", "0"))
@@ -32,9 +33,9 @@ class Page(ConsoleCase):
         self.tab.see("Partition 2: led by node-1", "figcaption")
 
     def test_a_ring_with_1000_members_shows_its_problems_first(self) -> None:
-        self.tab.mock({"/v1/ring": large_store.ring, "/v1/overview": large_store.overview})
+        self.tab.mock({"/v1/ring": large_store.ring, "/v1/overview": large_store.overview, "/v1/timeline": lambda: 404})
         self.open()
-        self.tab.see("1 partition has no leader", ".headline")
+        self.tab.see("4,095 of 4,096", ".tiles")
         self.tab.see("epoch 9223372036854775809")
         self.tab.see_row("Members", "store-777", "No response", first=True)
         self.tab.see_row("Moves", "Partition 200 store-37 store-998")
@@ -42,7 +43,7 @@ class Page(ConsoleCase):
         self.assertEqual(counts, [large_store.MEMBERS, large_store.ZONES, large_store.MOVES, 1])
         self.assertLess(self.tab.evaluate("document.querySelectorAll('*').length"), 5000)
         self.tab.fill("Filter by name, zone or state", "store-999")
-        self.tab.click("store-999")
+        self.tab.click("Highlight store-999")
         self.tab.see("store-999 in zone-4: ready", "figcaption")
         self.tab.see("99,900", ".chart .legend b")
 
@@ -62,6 +63,7 @@ class Page(ConsoleCase):
         self.store.request("POST", f"/v1/locks/{'z' * 300}", {"owner": "o" * 200, "ttl_ms": 600_000})
         self.tab.resize(360, 740)
         pages = {"": "Fullest disk", f"keys?prefix=narrow/&key={long}": "yyy", "keyspace": "Keyspaces", "locks": "ooo", "top": "Prefixes"}
+        pages |= {"watches": "Open watches", "timeline": "Start", "member?name=node-1": "Leader", "locks?keyspace=default": "Leases"}
         for page, text in pages.items():
             with self.subTest(page):
                 self.open(page)
@@ -123,4 +125,16 @@ class Page(ConsoleCase):
     def test_a_setting_turns_the_console_off(self) -> None:
         with Store(members=1, settings={"ANNULUS_CONSOLE": "false"}) as store:
             responses = [send(store.members[0].client_port, "GET", path) for path in ("/ui", "/ui/", "/ui/main.js", "/v1/ring")]
+            with closing(HTTPConnection(*store.members[0].client_port.pair, timeout=PATIENCE_SECONDS)) as connection:
+                connection.request("GET", "/", headers={"Accept": "text/html"})
+                self.assertEqual(connection.getresponse().status, 404)
         self.assertEqual([response and response.status for response in responses], [404, 404, 404, 200])
+
+    def test_only_a_browser_is_redirected_from_the_root(self) -> None:
+        self.tab.open(f"{self.origin}/")
+        self.tab.see("Ring")
+        self.assertEqual(self.tab.evaluate("location.pathname"), "/ui/")
+        html = {"Accept": "application/xml;q=0.9, Text/HTML;q=0.8"}
+        self.assertEqual(self.send("HEAD", "/", headers=html).headers["Location"], "ui/")
+        others = [("GET", "/", {}), ("GET", "/", {"Accept": "*/*"}), ("POST", "/", html), ("GET", "/other", html)]
+        self.assertEqual([self.send(method, path, headers=headers).status for method, path, headers in others], [404] * len(others))

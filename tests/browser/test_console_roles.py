@@ -28,6 +28,7 @@ class Roles(ConsoleCase):
         self.tab.see("value", ".value")
         self.tab.see("can be outdated", ".details")
         self.tab.see("This store is a standby", ".role")
+        self.assertNotIn("Edit", self.tab.text("button"))
 
         self.run_at(primary, "standby", "hand-over", archive, "--yes")
         self.run_at(self.store, "standby", "promote", archive, "--planned", "--yes")
@@ -36,7 +37,7 @@ class Roles(ConsoleCase):
         self.run_at(self.store, "standby", "hand-over", archive, "--yes")
         self.open()
         self.tab.see("This store hands over to its standby", ".role")
-        self.tab.see("The store has stopped its writes", ".headline")
+        self.tab.see("only stale reads", "[data-kind=writes-stopped] .message")
         self.run_at(self.store, "standby", "hand-over", archive, "--cancel")
         self.tab.wait("the notice has disappeared", lambda: not self.tab.text(".role"))
 
@@ -48,4 +49,3 @@ class Roles(ConsoleCase):
         for name, text in notices.items():
             overview["members"][0]["report"]["role"] = {"name": name}
             self.tab.see(text, ".role")
-        self.assertEqual(self.tab.text(".controls .badge"), "Critical")

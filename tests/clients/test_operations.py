@@ -19,6 +19,18 @@ class Operations(Scenarios):
         self.assertIs(client.call("delete", key=key), False)
 
     @scenario
+    def test_top_names_the_library(self, user: User) -> None:
+        client = user.connect()
+
+        def agents() -> list[str]:
+            client.call("put", key=user.prefix, value="x")
+            top = send(self.store.members[0].client_port, "GET", "/v1/top?limit=512")
+            rows = top.json()["keys"] if top else []
+            return [row["client"].get("agent", "") for row in rows if row.get("name") == user.prefix]
+
+        self.assertRegex(until("top has the key", agents)[0], "^annulus-")
+
+    @scenario
     def test_a_put_has_its_time_to_live(self, user: User) -> None:
         user.connect().call("put", key=user.prefix, value="x", ttl_ms=600_000)
         (item,) = self.store.listing(user.prefix)["items"]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
-use annulus_harness::{Credentials, Etcd, Events, Http, Load, Shell, Store, annulus, print_note, until};
+use annulus_harness::{ChildGuard, Credentials, Etcd, Events, Http, Load, Shell, Store, annulus, print_note, until};
 use http::Method;
 use serde_json::json;
 
@@ -214,4 +214,38 @@ async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
     backup(&older, "create archive --continuous", false, "would omit");
     backup(&current, "create backups --name third", true, "including those of 1 keyspace");
     backup(&older, "restore backups", false, "use a newer release");
+}
+
+#[tokio::test]
+async fn an_archive_reports_its_backup_to_older_members_and_its_points_to_newer_ones() {
+    let mut store = Store::of_release(&released_binary("ANNULUS_LAST_BIN"), 3).await;
+    settled_format(&store).await;
+
+    let reported = async |store: &Store, index, field: &str| {
+        let address = store.addresses(&[index]).remove(0);
+        let read = async || Http::default().get(&address, "/v1/overview").await.ok()?.json().get(field).cloned();
+        until(field, WAIT_LIMIT, read).await
+    };
+    let archiver = ChildGuard(shell(&store).start("backup create archive --continuous --interval 200ms"));
+    let backup = reported(&store, 0, "last_backup").await;
+    assert!(backup["id"].as_str().unwrap().starts_with("continuous-"), "{backup}");
+    drop(archiver);
+
+    // The newer member passes the reports to the older ones.
+    assert!(store.end(1).await.success());
+    store.set_program(1, None);
+    store.start(1);
+    store.until_ready(1).await;
+    assert_eq!(reported(&store, 1, "last_backup").await, backup);
+    let client = annulus_client::Client::builder(store.addresses(&[1])).build().unwrap();
+    let admin = client.admin().await.unwrap().preferring(&store.spec(1).admin_address);
+    let later_ms = backup["finished_ms"].as_u64().unwrap() + 1;
+    admin.report_archive("later", later_ms, later_ms).await.unwrap();
+    assert!(store.end(1).await.success());
+    until("an older member has the backup", WAIT_LIMIT, async || {
+        (reported(&store, 0, "last_backup").await["id"] == "later").then_some(())
+    })
+    .await;
+    store.start(1);
+    assert_eq!(reported(&store, 1, "last_point").await["time_ms"], later_ms);
 }

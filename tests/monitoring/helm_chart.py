@@ -1,4 +1,4 @@
-"""Renders the operator's chart."""
+"""Renders the operator's chart, and reads its rules file."""
 
 import json
 import tempfile
@@ -8,6 +8,7 @@ from commands import Json, run
 from reused import ROOT
 
 RELEASE, NAMESPACE = "annulus-operator", "annulus-system"
+RULES_FILE = ROOT / "charts" / "annulus-operator" / "rules" / "annulus.rules.yaml"
 
 # Python can't read YAML without a package, so a second chart converts it.
 TO_JSON = """
@@ -28,6 +29,12 @@ def parse_yaml(documents: str) -> list[Json]:
     objects = [item for item in json.loads(output[output.index("{") :])["items"] if item]
     assert not any("Error" in item for item in objects), objects
     return objects
+
+
+def plain_rules() -> dict[str, list[Json]]:
+    """Returns the rules of the file by their group."""
+    (content,) = parse_yaml(RULES_FILE.read_text())
+    return {group["name"]: group["rules"] for group in content["groups"]}
 
 
 class Chart:

@@ -11,6 +11,7 @@ import socket
 import subprocess
 import threading
 import time
+from functools import cache
 from pathlib import Path
 
 from commands import Json, fetch, run, start
@@ -23,12 +24,18 @@ HOSTS_BYTES = 16 * 1024
 STEP_SECONDS = 0.5
 
 
-def isolate(folder: Path) -> None:
-    """Sets up the network and the host names."""
+@cache
+def start_network() -> None:
+    """Sets up the network, once for all tests."""
     is_new_network = "UP" not in run("ip", "link", "show").decode()
     assert os.getpid() == 1 and is_new_network, "these tests need their own namespaces; see tests/monitoring/README.md"
     run("ip", "link", "set", "lo", "up")
     run("ip", "address", "add", "10.0.0.1/8", "dev", "lo")
+
+
+def isolate(folder: Path) -> None:
+    """Sets up the network and the host names."""
+    start_network()
     (folder / "hosts").touch()
     run("mount", "--bind", folder / "hosts", "/etc/hosts")
 
@@ -52,6 +59,8 @@ class Kubelet:
         self._started_jobs: set[str] = set()
         # Programs whose pod name starts with one of these are killed, and stay down.
         self.down: frozenset[str] = frozenset()
+        # These variables replace those of the pods that have them.
+        self.variables: dict[str, str] = {}
         self.error: BaseException | None = None
         self._is_stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -186,7 +195,7 @@ class Kubelet:
             field = variable.get("valueFrom", {}).get("fieldRef")
             return str(metadata[field["fieldPath"].removeprefix("metadata.")]) if field else local(variable.get("value", ""))
 
-        variables = {variable["name"]: value(variable) for variable in container.get("env", [])}
+        variables = {variable["name"]: self.variables.get(variable["name"], value(variable)) for variable in container.get("env", [])}
         program = store_program().with_name(PROGRAMS[container["image"].split(":")[0]])
         arguments = [local(word) for word in container.get("command", [])[1:] + container.get("args", [])]
         variables |= {"KUBECONFIG": str(self._api.kubeconfig), "ANNULUS_LANES": "1"}

@@ -27,18 +27,18 @@ class Api:
         log = folder / "api-server.log"
         self.process = start([str(store_program().parent / "examples" / "api_server"), str(folder)], log, {})
         until("the API server listens", lambda: "\n" in log.read_text())
-        self._url = f"http://{log.read_text().strip()}"
-        clusters, contexts = [{"name": "a", "cluster": {"server": self._url}}], [{"name": "a", "context": {"cluster": "a"}}]
+        self.url = f"http://{log.read_text().strip()}"
+        clusters, contexts = [{"name": "a", "cluster": {"server": self.url}}], [{"name": "a", "context": {"cluster": "a"}}]
         self.kubeconfig.write_text(json.dumps({"clusters": clusters, "contexts": contexts, "current-context": "a"}))
 
     def _path(self, kind: str, namespace: str | None, name: str = "") -> str:
         group = "apis/annulus.dev/v1alpha1" if kind.startswith("Storage") else GROUPS.get(kind, "api/v1")
         plural = kind.lower() + ("es" if kind.endswith("s") else "s")
-        return "/".join(filter(None, [self._url, group, namespace and f"namespaces/{namespace}", plural, name]))
+        return "/".join(filter(None, [self.url, group, namespace and f"namespaces/{namespace}", plural, name]))
 
     def create(self, kind: str, namespace: str | None, name: str, content: Json | None = None) -> Json:
         content = content or {}
-        version = self._path(kind, None).removeprefix(self._url).split("/", 2)[2].rsplit("/", 1)[0]
+        version = self._path(kind, None).removeprefix(self.url).split("/", 2)[2].rsplit("/", 1)[0]
         metadata = {**content.get("metadata", {}), "name": name, **({"namespace": namespace} if namespace else {})}
         created: Json = fetch(
             "POST", self._path(kind, namespace), {**content, "apiVersion": version, "kind": kind, "metadata": metadata}

@@ -1,4 +1,4 @@
-"""Runs Prometheus with the monitors and alerts of the chart.
+"""Runs Prometheus with a configuration, or with the monitors and alerts of the chart.
 
 It converts a PodMonitor or a ServiceMonitor to a scrape job as the Prometheus operator does, and rejects fields that it does not know.
 Debian's Prometheus can't discover targets in Kubernetes, so it gets them in files, with the labels of that discovery.
@@ -112,13 +112,11 @@ class Monitor:
 class Prometheus:
     """Alerts fire as soon as their expression is true. test_rules.py checks their delays."""
 
-    def __init__(self, chart: Chart, api: Api, folder: Path) -> None:
-        self._monitors = [Monitor(resource, api, folder) for resource in chart.all("PodMonitor") + chart.all("ServiceMonitor")]
-        self.discover()
-        rules, configuration = folder / "rules.json", folder / "prometheus.json"
-        rules.write_text(json.dumps({"groups": [{"name": "annulus", "rules": [{**rule, "for": "0s"} for rule in chart.alerts]}]}))
-        jobs = [monitor.job() for monitor in self._monitors]
-        configuration.write_text(json.dumps({"global": {"evaluation_interval": "1s"}, "rule_files": [str(rules)], "scrape_configs": jobs}))
+    def __init__(self, settings: Json, alerts: list[Json], folder: Path) -> None:
+        """`settings` has the scrape jobs, and names one rules file. Its paths start at `folder`."""
+        (rules,), configuration = settings["rule_files"], folder / "prometheus.json"
+        (folder / rules).write_text(json.dumps({"groups": [{"name": "annulus", "rules": [{**rule, "for": "0s"} for rule in alerts]}]}))
+        configuration.write_text(json.dumps({"global": {"evaluation_interval": "1s", "scrape_interval": "1s"}, **settings}))
         self.started = time.time()
         options = [
             f"--config.file={configuration}",
@@ -127,10 +125,6 @@ class Prometheus:
         ]
         self.process = start(["prometheus", *options], folder / "prometheus.log", {})
         until("Prometheus is ready", lambda: fetch("GET", f"{URL}/-/ready").is_success)
-
-    def discover(self) -> None:
-        for monitor in self._monitors:
-            monitor.discover()
 
     def get(self, path: str, parameters: Json | None = None) -> Any:
         reply = fetch("GET", f"{URL}/api/v1/{path}?{urlencode(parameters or {})}")
@@ -147,3 +141,15 @@ class Prometheus:
 
     def alerts(self) -> list[Json]:
         return list(self.get("alerts")["alerts"])
+
+
+class ChartPrometheus(Prometheus):
+    def __init__(self, chart: Chart, api: Api, folder: Path) -> None:
+        self._monitors = [Monitor(resource, api, folder) for resource in chart.all("PodMonitor") + chart.all("ServiceMonitor")]
+        self.discover()
+        settings = {"rule_files": ["rules.json"], "scrape_configs": [monitor.job() for monitor in self._monitors]}
+        super().__init__(settings, chart.alerts, folder)
+
+    def discover(self) -> None:
+        for monitor in self._monitors:
+            monitor.discover()

@@ -39,7 +39,7 @@ def grouping_labels(query: str) -> set[str]:
 
 def created_labels(query: str) -> set[str]:
     """Returns the targets of `label_replace`."""
-    return set(re.findall(r'"(\w+)", "\$1"', query))
+    return set(re.findall(r'"(\w+)", (?:"\$1"|"[^"]+", "", "")', query))
 
 
 def unknown_names(query: str, known: Mapping[str, set[str]]) -> list[str]:

@@ -1,12 +1,14 @@
-"""The parts of tests/clients that these tests use."""
+"""The parts of tests/clients and tests/browser that these tests use."""
 
 import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tests" / "clients"))
+sys.path += [str(ROOT / "tests" / name) for name in ("clients", "browser")]
 
+from devtools import browser  # noqa: E402
 from local_store import environment, store_program  # noqa: E402
+from tab import Tab  # noqa: E402
 from waiting import until  # noqa: E402
 
-__all__ = ["ROOT", "environment", "store_program", "until"]
+__all__ = ["ROOT", "Tab", "browser", "environment", "store_program", "until"]

@@ -55,6 +55,10 @@ class Live(unittest.TestCase):
         query = with_variables(query, {**VARIABLES, "namespace": namespace})
         self.world.until(f"`{title}` is {value}", lambda: [float(it["value"][1]) for it in self.world.prometheus.query(query)] == [value])
 
+    def until_all_members(self, query: str) -> None:
+        """Waits until a query returns the members of the secure store, and no others."""
+        self.world.until(query, lambda: [it["metric"]["namespace"] for it in self.world.prometheus.query(query)] == [SECURE] * MEMBERS)
+
     def test_prometheus_scrapes_each_member_once_with_the_labels_of_its_store(self) -> None:
         expected = {
             (namespace, STORE, pod["metadata"]["name"], pod["spec"]["nodeName"], "1")
@@ -90,6 +94,11 @@ class Live(unittest.TestCase):
                 self.shows(title, 0, namespace)
         for title, value in {"Stores": 2, "Stores that are not healthy": 0, "Active operators": 1}.items():
             self.shows(title, value)
+
+    def test_the_members_know_the_backups_and_the_points_of_a_schedule(self) -> None:
+        since = int(time.time())
+        for query in ("annulus_last_backup_timestamp_seconds > 0", f"annulus_last_point_timestamp_seconds > {since}"):
+            self.until_all_members(query)
 
     def test_a_standby_that_is_behind_fires_an_alert_until_it_hibernates(self) -> None:
         member = self.world.create_standby()

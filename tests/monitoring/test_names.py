@@ -3,7 +3,8 @@
 import re
 import unittest
 
-from helm_chart import Chart
+from commands import Json
+from helm_chart import Chart, plain_rules
 from metrics_page import documented, registered
 from promql import selectors, targets, unknown_names
 
@@ -23,18 +24,20 @@ OTHER_SERIES = {
 
 class Names(unittest.TestCase):
     chart: Chart
+    rules: list[Json]
     known: dict[str, set[str]]
 
     @classmethod
     def setUpClass(cls) -> None:
         cls.chart, page = Chart({"metrics": {"alerts": {"enabled": True}, "dashboards": {"enabled": True}}}), documented()
+        cls.rules = cls.chart.alerts + [rule for group in plain_rules().values() for rule in group]
         cls.known = {name: labels | MEMBER_TARGET for name, labels in page["Members"].items()} | OTHER_SERIES
-        cls.known |= {name: labels | OPERATOR_TARGET for name, labels in page["Operator"].items()}
+        cls.known |= {name: labels | OPERATOR_TARGET for name, labels in page["Operator"].items() if name not in page["Members"]}
 
     def test_alerts_and_dashboards_use_only_metrics_and_labels_that_exist(self) -> None:
         queries = [target["expr"] for dashboard in self.chart.dashboards for _, target in targets(dashboard)]
         self.assertTrue(queries)
-        for query in queries + [rule["expr"] for rule in self.chart.alerts]:
+        for query in queries + [rule["expr"] for rule in self.rules]:
             with self.subTest(query):
                 self.assertEqual(unknown_names(query, self.known), [])
 
@@ -43,7 +46,7 @@ class Names(unittest.TestCase):
         self.assertEqual(unknown_names(query, self.known), ["annulus_lock", "annulus_http_requests_total{state}", "rout"])
 
     def test_the_texts_of_an_alert_use_only_its_labels(self) -> None:
-        for rule in self.chart.alerts:
+        for rule in self.rules:
             grouping = re.search(r"by \(([^)]*)\)", rule["expr"])
             labels = set(re.findall(r"\w+", grouping[1] if grouping else "")) | set(re.findall(r'"(cluster)", "\$1"', rule["expr"]))
             self.assertLessEqual(set(re.findall(r"\$labels\.(\w+)", str(rule["annotations"]))), labels, rule["alert"])
@@ -53,6 +56,10 @@ class Names(unittest.TestCase):
         for _, target in targets(dashboard):
             for selector in selectors(target["expr"]):
                 self.assertIn('namespace="$namespace", cluster="$cluster"', selector.matchers, selector.metric)
+
+    def test_a_panel_without_data_states_nothing(self) -> None:
+        panels = [panel for dashboard in self.chart.dashboards for panel, _ in targets(dashboard)]
+        self.assertEqual({panel["fieldConfig"]["defaults"]["noValue"] for panel in panels}, {"Unknown", "None reported"})
 
     def test_the_page_has_every_metric_of_the_source(self) -> None:
         listed, found = [name for section in documented().values() for name in section], registered()

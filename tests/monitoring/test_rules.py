@@ -3,11 +3,11 @@
 import json
 import tempfile
 import unittest
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from commands import Json, run
-from helm_chart import NAMESPACE, RELEASE, Chart
+from helm_chart import NAMESPACE, RELEASE, RULES_FILE, Chart, plain_rules
 from metrics_page import documented
 
 HEALTHY_MINUTES = 30
@@ -31,13 +31,14 @@ class Series:
     # Minutes after which the series is healthy again.
     fault_minutes: int = FAULT_MINUTES
 
-    def json(self) -> Json:
+    def json(self, start_minutes: int) -> Json:
         rest = FAULT_MINUTES - self.fault_minutes
         values = [self.healthy] * HEALTHY_MINUTES + [self.faulty] * self.fault_minutes + [self.healthy] * rest
         if self.name.endswith(("_total", "_bucket")):
             values = [sum(value or 0 for value in values[: index + 1]) for index in range(len(values))]
         labels = ",".join(f'{name}="{value}"' for name, value in self.labels.items())
-        return {"series": f"{self.name}{{{labels}}}", "values": " ".join("stale" if value is None else str(value) for value in values)}
+        samples = ["_"] * start_minutes + ["stale" if value is None else str(value) for value in values]
+        return {"series": f"{self.name}{{{labels}}}", "values": " ".join(samples)}
 
 
 @dataclass
@@ -48,16 +49,19 @@ class Case:
     minutes: int | None
     series: list[Series]
     labels: dict[str, str] = field(default_factory=lambda: STORE)
+    # Time without samples before the healthy ones.
+    start_minutes: int = 0
 
     def json(self) -> Json:
         firing = f'ALERTS{{alertname="{self.alert}", alertstate="firing"}}'
         labels = "{" + ",".join(f'{name}="{value}"' for name, value in self.labels.items()) + "}"
-        quiet_until = HEALTHY_MINUTES + (FAULT_MINUTES if self.minutes is None else self.minutes) - 1
+        quiet_until = self.start_minutes + HEALTHY_MINUTES + (FAULT_MINUTES if self.minutes is None else self.minutes) - 1
         checks: list[Json] = [{"expr": f"count_over_time({firing}[1d])", "eval_time": f"{quiet_until}m", "exp_samples": []}]
         if self.minutes is not None:
-            query = f"sum without (alertname, alertstate, severity) ({firing})"
+            query = f"sum without (alertname, alertstate, severity, source) ({firing})"
             checks.append({"expr": query, "eval_time": f"{quiet_until + 1}m", "exp_samples": [{"labels": labels, "value": 1}]})
-        return {"name": self.alert, "interval": "1m", "input_series": [it.json() for it in self.series], "promql_expr_test": checks}
+        series = [it.json(self.start_minutes) for it in self.series]
+        return {"name": self.alert, "interval": "1m", "input_series": series, "promql_expr_test": checks}
 
 
 def operator(name: str, healthy: float | None, faulty: float | None, labels: dict[str, str] = STORE) -> Series:
@@ -179,30 +183,132 @@ CASES = [
 ]
 
 
+def member(name: str, healthy: float | None, faulty: float | None, pod: str = "a", **labels: str) -> Series:
+    return Series(name if name.startswith("process_") else f"annulus_{name}", {**STORE, "pod": pod, **labels}, healthy, faulty)
+
+
+def groups(without_quorum: int, at_risk: int, pod: str = "a") -> list[Series]:
+    return [member("store_groups_without_quorum", 0, without_quorum, pod), member("store_groups_at_risk", 0, at_risk, pod)]
+
+
+def reachable(count: int) -> list[Series]:
+    return [member("store_members", 3, 3), member("store_reachable_members", 3, count), member("ready", 1, 1)]
+
+
+def checks(last: int | None, interval: int) -> list[Series]:
+    values = {"last_check_timestamp_seconds": last, "first_check_pending": int(last is None), "check_interval_seconds": interval}
+    return [member(name, value, value) for name, value in {**values, "process_start_time_seconds": 0}.items()]
+
+
+def backups(backup: int, point: int, pod: str = "a") -> list[Series]:
+    return [member("last_backup_timestamp_seconds", backup, backup, pod), member("last_point_timestamp_seconds", point, point, pod)]
+
+
+MEMBER = {**STORE, "pod": "a"}
+# The cases of backups start after eight days, because a time of 0 means that there is no backup, and must be long ago.
+LATER_MINUTES = 8 * 24 * 60
+LATER_FAULT = LATER_MINUTES * 60 + FAULT_TIME
+OLD_BACKUP = LATER_FAULT - 26 * HOUR - 1
+
+MEMBER_CASES = [
+    Case("AnnulusMembersNotScraped", 2, [member_up("a", 0), member_up("b", 0)]),
+    Case("AnnulusMembersNotScraped", None, [member_up("a", 0), member_up("b", 1)]),
+    Case("AnnulusNotAvailable", 2, groups(5, 0)),
+    Case("AnnulusNotAvailable", 2, [*groups(0, 0), member("serving", 1, 0)]),
+    Case("AnnulusNotAvailable", 2, [member("role", 0, 1, role="replaced")]),
+    # Only one member is cut off.
+    Case("AnnulusNotAvailable", None, [*groups(5, 0), *groups(0, 5, "b"), member("serving", 1, 0), member("serving", 1, 1, "b")]),
+    Case("AnnulusQuorumAtRisk", 5, groups(5, 0) + groups(0, 5, "b")),
+    # A third member reaches both ends of a broken link.
+    Case("AnnulusQuorumAtRisk", None, groups(0, 5) + groups(0, 0, "b")),
+    Case("AnnulusDiskPressure", 5, [member("disk_free_bytes", 21, 19), member("disk_total_bytes", 100, 100)], MEMBER),
+    Case("AnnulusDegraded", 15, reachable(2)),
+    Case("AnnulusDegraded", 15, [*reachable(3), member("ready", 1, 0, "b")]),
+    Case("AnnulusDegraded", 15, reachable(3) + fault("slow_disk")),
+    Case("AnnulusDamageNotRepaired", 15, [member("damaged_replicas", 0, 1)], MEMBER),
+    Case("AnnulusDamageFound", 1, [member("replica_damage_timestamp_seconds", None, FAULT_TIME, partition="7", repaired="true")], MEMBER),
+    Case("AnnulusDamageFound", 1, [member("volume_quarantine_timestamp_seconds", -25 * HOUR, FAULT_TIME)], MEMBER),
+    Case("AnnulusPartitionDisputed", 1, [member("disputed_partition", None, 1, partition="7")], {**STORE, "partition": "7"}),
+    Case("AnnulusCheckOverdue", 60, checks(FAULT_TIME - 2 * HOUR - 1, HOUR)),
+    Case("AnnulusCheckOverdue", 60, checks(None, FAULT_TIME // 2 - 1)),
+    Case("AnnulusCheckOverdue", None, checks(0, HOUR)),
+    Case("AnnulusCheckOverdue", None, checks(None, 0)),
+    Case("AnnulusCertificateExpiring", 10, [member("certificate_expiry_timestamp_seconds", 340 * HOUR, 330 * HOUR)]),
+    Case("AnnulusBackupTooOld", 5, backups(OLD_BACKUP, 0), start_minutes=LATER_MINUTES),
+    Case("AnnulusBackupTooOld", None, backups(OLD_BACKUP, LATER_FAULT), start_minutes=LATER_MINUTES),
+    Case("AnnulusBackupTooOld", None, backups(OLD_BACKUP, 0) + backups(LATER_FAULT, 0, "b"), start_minutes=LATER_MINUTES),
+    Case("AnnulusBackupTooOld", None, backups(0, 0), start_minutes=LATER_MINUTES),
+    Case("AnnulusArchivingDown", 12, backups(0, LATER_FAULT) + backups(0, 0, "b"), start_minutes=LATER_MINUTES),
+    Case("AnnulusArchivingDown", None, [*backups(0, LATER_FAULT), member("role", 1, 0, role="primary")], start_minutes=LATER_MINUTES),
+    Case("AnnulusArchivingDown", None, backups(LATER_FAULT, 0), start_minutes=LATER_MINUTES),
+    Case("AnnulusStandbyBehind", 5, [member("standby_lag_seconds", 299, 301)]),
+    Case(
+        "AnnulusKeyspaceNearlyFull",
+        5,
+        [member("keyspace_bytes", 79, 80, keyspace="config"), member("keyspace_quota_bytes", 100, 100, keyspace="config")],
+        {**STORE, **KEYSPACE},
+    ),
+]
+MEMBER_CASES += [
+    replace(case, minutes=None, series=[*case.series, operator("cluster_members", 3, 3)]) for case in MEMBER_CASES if case.minutes
+]
+# In the rules file, this alert needs an earlier operator.
+OPERATOR_CASES = [
+    Case("AnnulusOperatorMissing", 10, [OPERATOR_DOWN, operator("is_leader", 1, None, {})], {}),
+    Case("AnnulusOperatorMissing", None, []),
+]
+
+
 class Rules(unittest.TestCase):
     chart: Chart
+    plain: dict[str, list[Json]]
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.chart = Chart({"metrics": {"alerts": {"enabled": True}}})
+        cls.chart, cls.plain = Chart({"metrics": {"alerts": {"enabled": True}}}), plain_rules()
 
-    def test_every_alert_has_a_case_in_which_it_fires(self) -> None:
-        self.assertEqual({case.alert for case in CASES if case.minutes is not None}, {rule["alert"] for rule in self.chart.alerts})
+    def check(self, rules: list[Json], cases: list[Case]) -> None:
+        self.assertEqual({case.alert for case in cases if case.minutes is not None}, {rule["alert"] for rule in rules})
+        with tempfile.TemporaryDirectory(prefix="annulus-") as name:
+            folder = Path(name)
+            # promtool evaluates every rule for every case, which is slow.
+            for rule in rules:
+                (folder / "rule.json").write_text(json.dumps({"groups": [{"name": "annulus", "rules": [rule]}]}))
+                run("promtool", "check", "rules", "--lint-fatal", folder / "rule.json")
+                tests = [case.json() for case in cases if case.alert == rule["alert"]]
+                (folder / "tests.json").write_text(json.dumps({"rule_files": ["rule.json"], "evaluation_interval": "1m", "tests": tests}))
+                self.assertIn("SUCCESS", run("promtool", "test", "rules", folder / "tests.json").decode())
 
     def test_the_cases_have_the_labels_of_the_real_metrics(self) -> None:
         known = documented()
-        for series in (series for case in CASES for series in case.series if series.name.startswith("annulus_")):
+        for series in (it for case in CASES + MEMBER_CASES + OPERATOR_CASES for it in case.series if it.name.startswith("annulus_")):
             of_target = set() if series.name in known["Operator"] else {"namespace", "cluster", "pod"}
             self.assertEqual(series.labels.keys() - of_target, (known["Members"] | known["Operator"])[series.name], series.name)
 
-    def test_alerts_fire_after_their_delay(self) -> None:
-        with tempfile.TemporaryDirectory(prefix="annulus-") as name:
-            folder = Path(name)
-            (folder / "rules.json").write_text(json.dumps(self.chart.only("PrometheusRule")["spec"]))
-            run("promtool", "check", "rules", "--lint-fatal", folder / "rules.json")
-            # promtool evaluates every rule for every case, which is slow.
-            for rule in self.chart.alerts:
-                (folder / "rule.json").write_text(json.dumps({"groups": [{"name": "annulus", "rules": [rule]}]}))
-                cases = [case.json() for case in CASES if case.alert == rule["alert"]]
-                (folder / "tests.json").write_text(json.dumps({"rule_files": ["rule.json"], "evaluation_interval": "1m", "tests": cases}))
-                self.assertIn("SUCCESS", run("promtool", "test", "rules", folder / "tests.json").decode())
+    def test_every_alert_of_the_chart_fires_after_its_delay(self) -> None:
+        self.check(self.chart.alerts, CASES)
+
+    def test_every_alert_of_the_members_fires_after_its_delay_unless_an_operator_reports_the_store(self) -> None:
+        self.check(self.plain["annulus-members"], MEMBER_CASES)
+
+    def test_the_rules_file_misses_only_an_operator_that_has_run(self) -> None:
+        self.check([rule for rule in self.plain["annulus"] if rule["alert"] == "AnnulusOperatorMissing"], OPERATOR_CASES)
+
+    def test_the_rules_file_has_the_alerts_of_the_chart(self) -> None:
+        run("promtool", "check", "rules", "--lint-fatal", RULES_FILE)
+        has_run = " and on () last_over_time(annulus_operator_is_leader[7d])"
+        self.assertEqual([{**rule, "expr": rule["expr"].removesuffix(has_run)} for rule in self.plain["annulus"]], self.chart.alerts)
+
+    def test_each_value_of_the_chart_changes_only_its_own_alert(self) -> None:
+        thresholds = {"certificateExpiryHours": 7001, "backupDelayHours": 7002, "standbyLagSeconds": 7000003}
+        chart = Chart({"metrics": {"alerts": {"enabled": True, **thresholds}}, "injection": {"failurePolicy": "Fail"}})
+        changed = {rule["alert"]: json.dumps(rule) for rule in chart.alerts if rule not in self.chart.alerts}
+        expected = {
+            "AnnulusCertificateExpiring": "< 7001 * 3600",
+            "AnnulusBackupTooOld": "> 7002 * 3600",
+            "AnnulusStandbyBehind": "> 7000003)",
+            "AnnulusInjectionFailing": "some new pods are rejected",
+        }
+        self.assertEqual(changed.keys(), expected.keys())
+        for alert, text in expected.items():
+            self.assertIn(text, changed[alert])

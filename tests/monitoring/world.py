@@ -3,22 +3,19 @@
 import http.client
 import json
 import secrets
-import shutil
-import tempfile
 import threading
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from typing import TypeVar
 
+from cluster import Cluster
 from commands import REQUEST_SECONDS, Json, Reply, fetch, run
-from helm_chart import NAMESPACE, RELEASE, Chart
-from kubelet import Kubelet, isolate, selected
-from kubernetes_api import Api
+from helm_chart import NAMESPACE
+from kubelet import selected
 from metrics_page import Catalog
-from prometheus_server import Prometheus
+from prometheus_server import ChartPrometheus
 from reused import store_program, until
 
 T = TypeVar("T")
@@ -69,26 +66,17 @@ def add_to(document: Json, operation: Json) -> None:
         parent[last] = operation["value"]
 
 
-class World:
-    """Everything runs until `stack` is closed."""
-
+class World(Cluster):
     def __init__(self, stack: ExitStack) -> None:
-        self.folder = Path(tempfile.mkdtemp(prefix="annulus-"))
-        stack.callback(shutil.rmtree, self.folder)
-        isolate(self.folder)
-        self.chart, self.api, self.catalog = Chart(VALUES), Api(self.folder), Catalog()
-        stack.callback(self.api.process.wait)
-        stack.callback(self.api.process.kill)
-        self.kubelet = Kubelet(self.api, self.folder)
-        stack.callback(self.kubelet.stop)
-        self._prometheus: Prometheus | None = None
+        super().__init__(stack, VALUES, [SECURE, OPEN])
+        self.catalog = Catalog()
+        self._prometheus: ChartPrometheus | None = None
         self._last_wake = 0.0
         self._token = secrets.token_hex(32)
-        self._install_operator()
         self._create_stores()
         self._start_application()
         self.collect_metrics()
-        self._prometheus = Prometheus(self.chart, self.api, self.folder)
+        self._prometheus = ChartPrometheus(self.chart, self.api, self.folder)
         stack.callback(self._prometheus.process.wait)
         stack.callback(self._prometheus.process.kill)
         is_stopping = threading.Event()
@@ -98,7 +86,7 @@ class World:
         stack.callback(is_stopping.set)
 
     @property
-    def prometheus(self) -> Prometheus:
+    def prometheus(self) -> ChartPrometheus:
         assert self._prometheus
         return self._prometheus
 
@@ -148,16 +136,6 @@ class World:
 
     def members(self, namespace: str) -> list[Json]:
         return selected(self.api.all("Pod"), namespace, {"app.kubernetes.io/component": "member", "app.kubernetes.io/instance": STORE})
-
-    def _install_operator(self) -> None:
-        for namespace in (NAMESPACE, SECURE, OPEN):
-            self.api.create("Namespace", None, namespace)
-        for item in self.chart.objects:
-            if item["kind"] in ("Service", "Secret", "MutatingWebhookConfiguration"):
-                self.api.create(item["kind"], item["metadata"].get("namespace"), item["metadata"]["name"], item)
-        deployment = self.chart.only("Deployment")["spec"]
-        for number in range(deployment["replicas"]):
-            self.api.create("Pod", NAMESPACE, f"{RELEASE}-{number}", deployment["template"])
 
     def _create_stores(self) -> None:
         """The token and the rule of Prometheus are those of docs/monitoring.md."""

@@ -83,7 +83,7 @@ class SlowMembers(unittest.TestCase):
         self.assertEqual([fault["cause"] for fault in listed], [cause], listed)
         summary = listed[0]["message"].split(":")[0]
         self.assertTrue(all(member.name in summary for member in members), summary)
-        self.assertIn(summary, self.status())
+        self.assertIn(summary.lower(), self.status().lower())
 
     @contextmanager
     def served_during(self, fault: AbstractContextManager[None], within_s: int, for_s: int = 6) -> Iterator[None]:

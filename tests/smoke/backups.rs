@@ -53,6 +53,10 @@ async fn a_backup_is_read_like_the_store() {
     }
     shell.check(&format!("backup get {url} a/1"), 1, "reading `second`, as of 2");
     shell.check(&format!("backup get {url} a/1 --time 2001-01-01T00:00:00Z"), 2, "choose a time from");
+    for command in [format!("get {url} a/1"), format!("scan {url}"), format!("restore {url} --dry-run")] {
+        let errors = shell.run(&format!("backup {command} --time 2001-01-02T12:00"), 2).1;
+        assert!(errors.contains(" is 2001-01-0") && errors.contains("choose a time from"), "{errors}");
+    }
 
     std::fs::remove_dir_all(folder.path().join("backups/data")).unwrap();
     shell.check(&format!("backup get {url} a/1"), 6, "is damaged");

@@ -50,11 +50,16 @@ async fn the_commands_find_a_busy_key_a_large_prefix_and_a_deletion() {
         (counted == 3).then_some(())
     })
     .await;
-    shell.check(&large, 1, "the prefix `logs/` has a quota of 1024 bytes, and has 1008");
+    shell.check(&large, 1, "(2006 bytes) does not fit: the prefix `logs/` has a quota of 1 KiB, and has 1008 bytes");
     assert_eq!(
         json_of("access quota 100%25/ --keys 1")[0]["prefix"],
         "100%/",
         "it takes the names that `usage` prints"
     );
     assert!(json_of("slow")["requests"].is_array());
+
+    shell.check("usage nothing/", 0, "add --keyspace");
+    shell.run("keyspaces create shop", 0);
+    shell.run("keyspaces delete shop --yes", 0);
+    shell.check("timeline", 0, "the keyspace `shop` is deleted");
 }

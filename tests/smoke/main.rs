@@ -3,6 +3,7 @@
 mod backups;
 mod compare;
 mod etcd;
+mod imports;
 mod incidents;
 mod keys;
 mod locks;

@@ -110,13 +110,29 @@ fn troubleshooting_explains_every_problem_type() {
 }
 
 #[test]
+fn troubleshooting_explains_every_finding() {
+    let kinds = annulus_api::health::FindingKind::ALL.iter();
+    assert_contains("docs/troubleshooting.md", kinds.map(|kind| format!("| `{}` |", kind.name())));
+}
+
+#[test]
+fn the_manual_explains_every_event_of_the_timeline() {
+    let kinds = annulus_api::timeline::EventKind::ALL.iter();
+    assert_contains("docs/incidents.md", kinds.map(|kind| format!("`{}`", kind.name())));
+    assert_contains(
+        "node/member/console/web/past.js",
+        annulus_api::timeline::EventKind::ALL.iter().map(|kind| format!("['{}', ", kind.name())),
+    );
+}
+
+#[test]
 fn troubleshooting_explains_every_gate() {
     assert_contains("docs/troubleshooting.md", Gate::ALL.iter().map(|gate| format!("### {}\n", gate.name())));
 }
 
 #[test]
 fn troubleshooting_explains_every_alert() {
-    let rules = page("charts/annulus-operator/templates/alerts.yaml");
+    let rules = page("charts/annulus-operator/rules/annulus.rules.yaml");
     let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     assert_contains("docs/troubleshooting.md", alerts.map(|alert| format!("### {alert}\n")));
 }

@@ -41,7 +41,7 @@ spec:
               allow:
                 description: 'Rights to grant to the subjects. Example: [{"keys": "orders/", "can": ["read", "write"]}].'
                 items:
-                  description: Rights on keys, on locks, or on the store.
+                  description: Rights on keys, on locks, on all keyspaces, or on the store.
                   properties:
                     can:
                       description: |-
@@ -49,7 +49,8 @@ spec:
 
                         - With 'keys': read (get and list keys, use them in conditions) and write (put and delete keys).
                         - With 'locks': hold (acquire, renew and release locks, use them as fences) and inspect (see holders and queues).
-                        - With neither: admin (use the admin port) and metrics (read metrics).
+                        - With 'keyspace': read, or read and write.
+                        - With none of these: admin (use the admin port) and metrics (read metrics).
                       items:
                         description: An operation that a grant allows.
                         enum:
@@ -68,6 +69,12 @@ spec:
                       maxLength: 1024
                       nullable: true
                       type: string
+                    keyspace:
+                      description: 'The only value is "*": all keyspaces, for calls that name theirs, such as ''annulus get --keyspace''. Only a StorageAccess in the store''s namespace can grant it, and only together with another entry. Example: *.'
+                      maxLength: 1
+                      nullable: true
+                      pattern: ^\*$
+                      type: string
                     locks:
                       description: 'Lock name prefix that the rights apply to. "" matches all locks. Example: orders-.'
                       maxLength: 1024
@@ -83,8 +90,10 @@ spec:
                     rule: '!has(self.keys) || self.can.all(it, it in [''read'', ''write''])'
                   - message: the only rights on locks are hold and inspect
                     rule: '!has(self.locks) || self.can.all(it, it in [''hold'', ''inspect''])'
+                  - message: an entry with keyspace has neither keys nor locks, and its rights are [read] or [read, write]
+                    rule: '!has(self.keyspace) || (!has(self.keys) && !has(self.locks) && ''read'' in self.can && self.can.all(it, it in [''read'', ''write'']))'
                   - message: read and write require a prefix in keys, and hold and inspect require a prefix in locks; an empty prefix matches everything
-                    rule: has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])
+                    rule: has(self.keys) || has(self.locks) || has(self.keyspace) || self.can.all(it, it in ['admin', 'metrics'])
                 maxItems: 256
                 minItems: 1
                 type: array

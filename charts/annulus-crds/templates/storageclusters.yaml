@@ -150,7 +150,7 @@ spec:
                   limits:
                     additionalProperties:
                       items:
-                        description: Rights on keys, on locks, or on the store.
+                        description: Rights on keys, on locks, on all keyspaces, or on the store.
                         properties:
                           can:
                             description: |-
@@ -158,7 +158,8 @@ spec:
 
                               - With 'keys': read (get and list keys, use them in conditions) and write (put and delete keys).
                               - With 'locks': hold (acquire, renew and release locks, use them as fences) and inspect (see holders and queues).
-                              - With neither: admin (use the admin port) and metrics (read metrics).
+                              - With 'keyspace': read, or read and write.
+                              - With none of these: admin (use the admin port) and metrics (read metrics).
                             items:
                               description: An operation that a grant allows.
                               enum:
@@ -177,6 +178,12 @@ spec:
                             maxLength: 1024
                             nullable: true
                             type: string
+                          keyspace:
+                            description: 'The only value is "*": all keyspaces, for calls that name theirs, such as ''annulus get --keyspace''. Only a StorageAccess in the store''s namespace can grant it, and only together with another entry. Example: *.'
+                            maxLength: 1
+                            nullable: true
+                            pattern: ^\*$
+                            type: string
                           locks:
                             description: 'Lock name prefix that the rights apply to. "" matches all locks. Example: orders-.'
                             maxLength: 1024
@@ -192,8 +199,10 @@ spec:
                           rule: '!has(self.keys) || self.can.all(it, it in [''read'', ''write''])'
                         - message: the only rights on locks are hold and inspect
                           rule: '!has(self.locks) || self.can.all(it, it in [''hold'', ''inspect''])'
+                        - message: an entry with keyspace has neither keys nor locks, and its rights are [read] or [read, write]
+                          rule: '!has(self.keyspace) || (!has(self.keys) && !has(self.locks) && ''read'' in self.can && self.can.all(it, it in [''read'', ''write'']))'
                         - message: read and write require a prefix in keys, and hold and inspect require a prefix in locks; an empty prefix matches everything
-                          rule: has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])
+                          rule: has(self.keys) || has(self.locks) || has(self.keyspace) || self.can.all(it, it in ['admin', 'metrics'])
                       maxItems: 64
                       type: array
                     description: 'Maximum rights that the StorageAccess resources in each listed namespace can grant. They can never grant admin. A namespace without an entry can grant all rights on keys and locks that start with its name and a slash. Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.'
@@ -1581,6 +1590,7 @@ spec:
                   - Available: the store serves all keys through its Service.
                   - Progressing: the operator is applying a change.
                   - Degraded: a member is missing, not ready or slow, or a link between members is down.
+                  - Healthy: the store reports no problem. Otherwise the message has the findings that 'kubectl annulus status' and the console show, such as a full quota.
                   - RingBalanced: no replicas remain to be moved between members.
                   - ZonesBalanced: the members are spread evenly over the zones.
                   - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the condition is False (SingleReplica).

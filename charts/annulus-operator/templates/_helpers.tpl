@@ -139,12 +139,3 @@ already have a toleration for that taint.
   name: {{ include "annulus-operator.name" . }}
   namespace: {{ .Release.Namespace | quote }}
 {{- end -}}
-
-{{/* The description and runbook_url annotations of an alert. Takes (list CONTEXT ALERT DESCRIPTION). */}}
-{{- define "annulus-operator.alertHelp" -}}
-{{- $anchor := index . 1 | lower -}}
-description: {{ printf "%s See docs/troubleshooting.md#%s" (last .) $anchor | quote }}
-{{- with (first .).Values.metrics.alerts.runbookUrl }}
-runbook_url: {{ printf "%s#%s" . $anchor | quote }}
-{{- end }}
-{{- end -}}

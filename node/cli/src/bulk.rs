@@ -1,6 +1,7 @@
 //! `annulus touch`, and `annulus delete --prefix`.
 
 use annulus_client::{Client, Scan};
+use annulus_command::confirm::confirmed;
 use annulus_command::exit::Failure;
 use annulus_command::input::{self, NewTtl};
 use annulus_command::output::{self, Format, keys, span};
@@ -8,7 +9,6 @@ use annulus_command::{eprintln, troubleshooting};
 use serde_json::json;
 
 use crate::args;
-use crate::confirm::confirmed;
 use crate::interrupt::unless_interrupted;
 use crate::key_output::{object, print, print_status};
 

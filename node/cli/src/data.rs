@@ -1,8 +1,6 @@
 //! `put`, `get`, `delete`, `scan`.
 
-use std::ffi::OsStr;
-use std::io::{self, BufWriter, IsTerminal, Write};
-use std::os::unix::ffi::OsStrExt;
+use std::io::{self, BufWriter, Write};
 
 use annulus_client::{DeleteOptions, Entry, GetOptions, PutOptions};
 use annulus_command::eprintln;
@@ -14,7 +12,8 @@ use serde_json::{Value, json};
 use crate::args::{Delete, Get, Put, Scan};
 use crate::bulk::delete_prefix;
 use crate::interrupt::unless_interrupted;
-use crate::key_output::{insert_ttl, object, print, print_status};
+use crate::key_output::{absent, insert_ttl, object, print, print_status, print_value};
+use crate::keyspace_data::{self, hint};
 
 /// Runs `annulus put`.
 pub(crate) async fn put(put: Put) -> Result<(), Failure> {
@@ -44,9 +43,16 @@ pub(crate) async fn put(put: Put) -> Result<(), Failure> {
 
 /// Runs `annulus get`.
 pub(crate) async fn get(get: Get) -> Result<(), Failure> {
+    if let Some(keyspace) = keyspace_data::selected(&get.source, get.history, "get URL KEY")? {
+        return Box::pin(keyspace_data::get(keyspace, &get)).await;
+    }
     let key = &*input::name(&get.key);
     let options = GetOptions { consistency: Some(get.consistency.into()), deadline: None };
-    let item = get.connect.client()?.get_with(key, &options).await?.ok_or_else(|| absent(key, &get.key))?;
+    let client = get.connect.client()?;
+    let Some(item) = client.get_with(key, &options).await? else {
+        let hint = hint::for_key(&client, key).await.map(|hint| format!("\n  {hint}"));
+        return Err(Failure::Refused(format!("{}{}", absent(key, &get.key), hint.unwrap_or_default())));
+    };
     if get.write.output == Format::Json {
         let mut object = object(key, [("version", json!(item.version.0))]);
         insert_ttl(&mut object, item.ttl);
@@ -58,16 +64,6 @@ pub(crate) async fn get(get: Get) -> Result<(), Failure> {
         eprintln!("version {}{ttl}", item.version);
     }
     print_value(&item.value)
-}
-
-/// Writes a raw value to stdout. Adds a missing final newline only on a terminal.
-pub(crate) fn print_value(value: &[u8]) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    out.write_all(value)?;
-    if out.is_terminal() && !value.ends_with(b"\n") {
-        out.write_all(b"\n")?;
-    }
-    Ok(out.flush()?)
 }
 
 /// Runs `annulus delete`.
@@ -96,6 +92,9 @@ pub(crate) async fn delete(delete: Delete) -> Result<(), Failure> {
 
 /// Runs `annulus scan`.
 pub(crate) async fn scan(scan: Scan) -> Result<(), Failure> {
+    if let Some(keyspace) = keyspace_data::selected(&scan.source, false, "scan URL")? {
+        return Box::pin(keyspace_data::scan(keyspace, &scan)).await;
+    }
     let mut left = scan.limit.unwrap_or(u64::MAX);
     let page = u32::try_from(left).unwrap_or(u32::MAX).min(scan.page);
     let request = annulus_client::Scan {
@@ -105,45 +104,45 @@ pub(crate) async fn scan(scan: Scan) -> Result<(), Failure> {
         consistency: Some(scan.consistency.into()),
         ..annulus_client::Scan::default()
     };
-    let mut pages = scan.connect.client()?.pages(request);
+    let client = scan.connect.client()?;
+    let mut pages = client.pages(request);
     if let Some(start) = &scan.start {
         pages = pages.start_at(input::name(start));
+    }
+    if scan.sizes {
+        pages = pages.with_sizes();
     }
     let mut out = BufWriter::new(io::stdout().lock());
     while left > 0
         && let Some(page) = pages.next().await?
     {
-        for entry in page.entries.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
-            writeln!(out, "{}", line(entry, scan.output))?;
+        for (at, entry) in page.entries.iter().enumerate().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+            writeln!(out, "{}", line(entry, pages.value_sizes().get(at).copied(), scan.output))?;
             left -= 1;
         }
         // Show each page as soon as it arrives.
         out.flush()?;
     }
+    if left == scan.limit.unwrap_or(u64::MAX)
+        && scan.start.is_none()
+        && let Some(hint) = hint::for_prefix(&client, &input::name(&scan.prefix)).await
+    {
+        eprintln!("annulus: /v1 has no such keys. {hint}");
+    }
     Ok(())
 }
 
-fn line(entry: &Entry, format: Format) -> String {
+fn line(entry: &Entry, value_bytes: Option<u64>, format: Format) -> String {
     if format == Format::Json {
         let mut object = object(&entry.key, [("version", json!(entry.version.0))]);
         insert_ttl(&mut object, entry.ttl);
+        object.extend(value_bytes.map(|bytes| ("value_bytes".to_owned(), json!(bytes))));
         if let Some(value) = &entry.value {
             insert_bytes(&mut object, "value", value);
         }
         return Value::Object(object).to_string();
     }
     let value = entry.value.as_ref().map(|value| format!("\t{}", escape_line(value)));
-    output::name(&entry.key) + &value.unwrap_or_default()
-}
-
-/// Returns the error for a key that does not exist. `argument` is the key as the user has written it.
-pub(crate) fn absent(key: &[u8], argument: &OsStr) -> Failure {
-    let mut message = format!("not found: there is no key `{}`", output::name(key));
-    if key != argument.as_bytes() {
-        let literal = output::name(argument.as_bytes());
-        message.push_str(&format!(
-            "\n  `%` followed by two hex digits encodes a byte, as in the output of `scan`. If `%` is part of the name, write `{literal}`."
-        ));
-    }
-    Failure::Refused(message)
+    let size = value_bytes.map(|bytes| format!("{bytes}\t")).unwrap_or_default();
+    size + &output::name(&entry.key) + &value.unwrap_or_default()
 }

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Only one page is kept in memory, so the number of keys is unlimited. Each page is a consistent snapshot, but the
-//! export as a whole is not.
+//! export as a whole is one only for a keyspace.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use crate::args;
 use crate::interrupt::{INTERRUPTED, signalled};
 use crate::key_output::{insert_ttl, object};
+use crate::keyspace_data::{self, Snapshot};
 
 /// Maximum keys per page. Large values make pages shorter.
 const PAGE: u32 = 1000;
@@ -33,7 +34,13 @@ const LINE_PREFIXES: [&[u8]; 2] = [b"{\"key\":\"", b"{\"key_base64\":\""];
 
 /// Writes keys as lines of JSON.
 pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
-    let args::Export { prefix, file, resume, connect } = arguments;
+    let args::Export { prefix, source, file, resume, connect } = arguments;
+    let keyspace = keyspace_data::selected(&source, false, "scan URL --values")?;
+    if resume && keyspace.is_some() && source.revision.is_none() {
+        return Err(Failure::Usage(
+            "with --keyspace, --resume needs the --revision that the interrupted export has printed. Nothing was changed.".to_owned(),
+        ));
+    }
     let prefix = input::name(&prefix);
     let path = file.as_deref().filter(|path| *path != Path::new("-"));
     let mut target = match path {
@@ -48,17 +55,20 @@ pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
         }
         Some(path) => Target::New(path),
     };
-    let scan = Scan { prefix: prefix.into(), limit: Some(PAGE), values: true, ..Scan::default() };
-    let mut pages = connect.client()?.pages(scan);
-    if let Target::Continued(_, Some(last)) = &target {
-        eprintln!("annulus: resuming after `{}`", output::name(last));
-        pages = pages.start_at(last);
-    }
+    let last = if let Target::Continued(_, last) = &target { last.as_deref() } else { None };
+    last.inspect(|last| eprintln!("annulus: resuming after `{}`", output::name(last)));
+    let mut pages = if let Some(keyspace) = keyspace {
+        Origin::Keyspace(Box::new(Snapshot::start(keyspace, &connect, &source, &prefix, last, PAGE).await?))
+    } else {
+        let scan = Scan { prefix: prefix.into(), limit: Some(PAGE), values: true, ..Scan::default() };
+        Origin::Keys(Box::new(last.into_iter().fold(connect.client()?.pages(scan), Pages::start_at)))
+    };
     let mut count = 0;
     let written = tokio::select! {
         written = write(&mut pages, &mut target, &mut count) => written,
         () = signalled() => {
-            let remedy = if path.is_some() { ". Add --resume to continue." } else { "" };
+            let revision = if keyspace.is_some() { " and the --revision above" } else { "" };
+            let remedy = if path.is_some() { format!(". Add --resume{revision} to continue.") } else { String::new() };
             eprintln!("annulus: interrupted after {}{remedy}", keys(count));
             return Err(Failure::Code(INTERRUPTED));
         }
@@ -68,12 +78,26 @@ pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn write(pages: &mut Pages, target: &mut Target<'_>, count: &mut u64) -> Result<(), Failure> {
+enum Origin {
+    Keys(Box<Pages>),
+    Keyspace(Box<Snapshot>),
+}
+
+impl Origin {
+    async fn next(&mut self) -> Result<Option<Vec<Entry>>, Failure> {
+        match self {
+            Self::Keys(pages) => Ok(pages.next().await?.map(|page| page.entries)),
+            Self::Keyspace(snapshot) => snapshot.next().await,
+        }
+    }
+}
+
+async fn write(pages: &mut Origin, target: &mut Target<'_>, count: &mut u64) -> Result<(), Failure> {
     while let Some(page) = pages.next().await? {
         // The file is created when the store has responded, so that a failed export leaves none.
         let (out, last) = target.open()?;
         let mut out = BufWriter::new(out);
-        for entry in page.entries.iter().filter(|entry| last != Some(&entry.key[..])) {
+        for entry in page.iter().filter(|entry| last != Some(&entry.key[..])) {
             writeln!(out, "{}", line(entry))?;
             *count += 1;
         }
@@ -169,6 +193,7 @@ pub(crate) struct Line {
     key_base64: Option<String>,
     value: Option<String>,
     value_base64: Option<String>,
+    #[serde(default, deserialize_with = "annulus_types::not_null")]
     ttl_ms: Option<u64>,
     #[serde(rename = "version")]
     _version: Option<IgnoredAny>,

@@ -11,7 +11,6 @@ mod args;
 mod backup;
 mod bulk;
 mod check;
-mod confirm;
 mod data;
 mod export;
 mod history;
@@ -19,6 +18,7 @@ mod import;
 mod insight;
 mod interrupt;
 mod key_output;
+mod keyspace_data;
 mod keyspaces;
 mod kube;
 #[cfg(any(test, not(feature = "kube")))]
@@ -33,9 +33,11 @@ mod ring;
 mod sidecar;
 mod sidecar_etcd;
 mod status;
+mod status_health;
 mod status_role;
 mod txn;
 mod watch;
+mod watch_output;
 
 use std::io::Write;
 use std::process::ExitCode;

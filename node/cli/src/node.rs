@@ -22,11 +22,17 @@ pub(crate) fn run(arguments: args::Node) -> Result<(), Failure> {
     let config = Config::load(arguments.config.as_deref(), flags(&arguments)?)
         .map_err(|error| Failure::Usage(error_chain(&error)))?;
     if arguments.print_config {
+        for warning in &config.warnings {
+            annulus_command::eprintln!("annulus: warning: {warning}");
+        }
         let yaml = serde_yaml::to_string(&config).map_err(|error| Failure::Refused(error.to_string()))?;
         print!("{yaml}");
         return Ok(());
     }
     annulus_node::logging::init(&config.log).map_err(|error| Failure::Usage(error_chain(&error)))?;
+    for warning in &config.warnings {
+        tracing::warn!(warning, "a value in the configuration may be a mistake");
+    }
     let shutdown = Shutdown::listen().map_err(|error| Failure::system("signal handlers can't be installed", &error))?;
     if arguments.exit_with_stdin {
         end_with_stdin();

@@ -3,16 +3,17 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use annulus_api::health::{FindingKind, Health};
 use annulus_api::role::RoleState;
 use annulus_client::admin::Admin;
 use annulus_client::backup::{Restore, Stage};
 use annulus_client::keyspaces::List;
-use annulus_client::node::{Disk, Nodes};
+use annulus_client::node::Nodes;
 use annulus_client::{Client, Fault, MemberId, Ring, state_text};
 use annulus_command::exit::Failure;
 use annulus_command::integrity::{Findings, Platform, Presence};
 use annulus_command::output::{self, Format};
-use annulus_command::{faults, keyspaces, plan, ring, troubleshooting};
+use annulus_command::{faults, health, keyspaces, plan, ring, troubleshooting};
 use annulus_security::reports::Reports;
 use annulus_tls::unix_time;
 use futures_util::future::join_all;
@@ -20,10 +21,9 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::status_health::{self, Probe, Probed};
 use crate::{args, status_role};
 
-/// Disk usage at which a warning is printed. Matches the `DiskPressure` condition of a StorageCluster.
-const DISK_PRESSURE_PERCENT: u64 = 80;
 /// Time allowed for members to detect a lost leader and elect a new one: several election timeouts.
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 const ELECTION_POLL: Duration = Duration::from_millis(100);
@@ -36,30 +36,13 @@ const READY_POLL: Duration = Duration::from_millis(50);
 /// Time for the state of a restore, and for the keyspaces. Both need a response from every partition.
 const PARTITIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Results of a member's health checks.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Health {
-    alive: bool,
-    ready: bool,
-    /// `None` if the member does not report disk usage.
-    disk: Option<Disk>,
-    /// The faults in the store that this member knows.
-    faults: Vec<Fault>,
-}
-
-impl Health {
-    fn used_percent(&self) -> Option<u64> {
-        let Disk { free_bytes, total_bytes } = self.disk?;
-        total_bytes.saturating_sub(free_bytes).saturating_mul(100).checked_div(total_bytes)
-    }
-}
-
-/// The state that only the partitions know. A field is also `None` if they did not respond.
+/// The state of the whole store. A field is also `None` if the partitions did not respond.
 #[derive(Default)]
-struct Partitions {
+struct Store {
     restore: Option<Restore>,
     keyspaces: Option<List>,
     role: Option<RoleState>,
+    health: Health,
 }
 
 /// Runs `annulus status`.
@@ -67,33 +50,41 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     let (first, nodes) = (client.ring().await?, client.nodes());
     let mut ring = trusted_ring(&nodes, &first).await;
-    let (health, security, findings) =
-        tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring), Findings::collect(&nodes, &ring));
+    let (probes, security, findings) =
+        tokio::join!(probe_all(&nodes, &ring), Reports::collect(&nodes, &ring), Findings::collect(&nodes, &ring));
     let findings = findings.recent(unix_time());
-    replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
-    learn_leaders(&nodes, &mut ring, &health).await;
-    let mut partitions = Partitions::default();
+    replace_lost_leaders(&client, &mut ring, &probes, arguments.connect.timeout.min(ELECTION_WAIT)).await;
+    learn_leaders(&nodes, &mut ring, &probes).await;
+    let mut store = Store::default();
     if let Some(admin) = admin(&client, &ring, &findings).await {
         let (restore, keyspaces, role) = tokio::join!(unfinished_restore(&admin), admin.keyspaces(), admin.role(false));
-        partitions = Partitions { restore, keyspaces: keyspaces.ok(), role: role.ok() };
+        store = Store { restore, keyspaces: keyspaces.ok(), role: role.ok(), ..store };
     }
+    let health = status_health::of_store(&client, &ring, &probes).await;
+    store.health = health.unwrap_or_else(|reason| judge_here(&ring, &probes, &findings, &store, &reason));
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
-        Format::Json => write_json(&mut out, &ring, &health, &security, &findings, &partitions)?,
-        Format::Text => write_text(&mut out, &ring, &health, &security, &findings, &partitions)?,
+        Format::Json => write_json(&mut out, &ring, &probes, &security, &findings, &store)?,
+        Format::Text => write_text(&mut out, &ring, &probes, &security, &findings, &store)?,
     }
     out.flush()?;
-    partitions.role.as_ref().map_or(Ok(()), status_role::check)?;
-    if let Some(restore) = &partitions.restore {
+    store.role.as_ref().map_or(Ok(()), status_role::check)?;
+    if let Some(restore) = &store.restore {
         return Err(Failure::Unavailable(describe_restore(restore)).see("restoring"));
     }
-    if let Some(problem) = blocked_writes(&ring, &health) {
+    if let Some(problem) = blocked_writes(&ring, &probes) {
         return Err(Failure::Unavailable(problem).see(troubleshooting::FAULTS));
     }
     match findings.problem() {
         Some(problem) if ring.leaderless() == 0 => Err(Failure::Damaged(problem)),
         _ => check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER)),
     }
+}
+
+fn judge_here(ring: &Ring, probes: &[Probe], damage: &Findings, store: &Store, reason: &str) -> Health {
+    let (faults, keyspaces) = (&known_faults(ring, probes), store.keyspaces.as_ref());
+    let (role, is_restoring) = (store.role.as_ref().map(|state| state.role), store.restore.is_some());
+    status_health::of_probes(&Probed { ring, probes, faults, damage, keyspaces, role, is_restoring }, reason)
 }
 
 /// Replaces a ring that may come from a member with a hung disk. Such a member stores no new map, and misses elections.
@@ -116,15 +107,15 @@ fn is_hung(ring: &Ring, member: MemberId) -> bool {
 }
 
 /// Returns the faults that any member reports.
-fn known_faults(ring: &Ring, health: &[Health]) -> Vec<Fault> {
-    Fault::merge(health.iter().flat_map(|health| &health.faults).chain(ring.faults()).cloned())
+fn known_faults(ring: &Ring, probes: &[Probe]) -> Vec<Fault> {
+    Fault::merge(probes.iter().flat_map(|probe| &probe.faults).chain(ring.faults()).cloned())
 }
 
-fn blocked_writes(ring: &Ring, health: &[Health]) -> Option<String> {
+fn blocked_writes(ring: &Ring, probes: &[Probe]) -> Option<String> {
     // If no member responds at its own address, this client reaches the store in another way.
-    let is_reachable = health.iter().any(|health| health.alive);
-    let down = ring::by_name(ring).into_iter().zip(health).filter(|(_, health)| is_reachable && !health.alive);
-    faults::blocked_writes(ring, &known_faults(ring, health), &Vec::from_iter(down.map(|(member, _)| member.id)))
+    let is_reachable = probes.iter().any(|probe| probe.alive);
+    let down = ring::by_name(ring).into_iter().zip(probes).filter(|(_, probe)| is_reachable && !probe.alive);
+    faults::blocked_writes(ring, &known_faults(ring, probes), &Vec::from_iter(down.map(|(member, _)| member.id)))
 }
 
 /// Returns a client for requests to all partitions. They need the right `admin`, and all leaders.
@@ -168,13 +159,13 @@ fn check_leaders(ring: &Ring) -> Result<(), Failure> {
 
 /// Waits until the ring lists no unresponsive leader, because members detect a lost leader only after an election
 /// timeout. A leader that is still listed after that is reachable by the other members, but not from here.
-async fn replace_lost_leaders(client: &Client, ring: &mut Ring, health: &[Health], limit: Duration) {
+async fn replace_lost_leaders(client: &Client, ring: &mut Ring, probes: &[Probe], limit: Duration) {
     let until = Instant::now() + limit;
-    while has_lost_leader(ring, health) && Instant::now() < until {
+    while has_lost_leader(ring, probes) && Instant::now() < until {
         sleep(ELECTION_POLL).await;
         let Ok(Ok(fresh)) = timeout_at(until, client.fresh_ring()).await else { continue };
         let fresh = trusted_ring(&client.nodes(), &fresh).await;
-        // `health` describes the members of the older ring.
+        // `probes` describes the members of the older ring.
         if fresh.members != ring.members {
             return;
         }
@@ -184,20 +175,20 @@ async fn replace_lost_leaders(client: &Client, ring: &mut Ring, health: &[Health
 
 /// Whether a partition is led by a member that does not respond. If no member responds at its own address, this client reaches
 /// the store through an address that the members do not know.
-fn has_lost_leader(ring: &Ring, health: &[Health]) -> bool {
-    let is_reachable = health.iter().any(|health| health.alive);
-    let mut lost = ring::by_name(ring).into_iter().zip(health).filter(|(_, health)| !health.alive);
+fn has_lost_leader(ring: &Ring, probes: &[Probe]) -> bool {
+    let is_reachable = probes.iter().any(|probe| probe.alive);
+    let mut lost = ring::by_name(ring).into_iter().zip(probes).filter(|(_, probe)| !probe.alive);
     is_reachable && lost.any(|(member, _)| ring::led(ring, member) > 0)
 }
 
 /// Queries the live members for leaders that the first member does not know. That member may be partitioned or newly
 /// started.
-async fn learn_leaders(nodes: &Nodes, ring: &mut Ring, health: &[Health]) {
+async fn learn_leaders(nodes: &Nodes, ring: &mut Ring, probes: &[Probe]) {
     if ring.leaderless() + ring.unknown_leaders() == 0 {
         return;
     }
     let mut requests = JoinSet::new();
-    for (member, _) in ring::by_name(ring).into_iter().zip(health).filter(|(_, health)| health.alive) {
+    for (member, _) in ring::by_name(ring).into_iter().zip(probes).filter(|(_, probe)| probe.alive) {
         let (nodes, id, address) = (nodes.clone(), member.id, member.client_address.clone());
         requests.spawn(async move { (id, nodes.ring(&address).await) });
     }
@@ -211,7 +202,7 @@ async fn learn_leaders(nodes: &Nodes, ring: &mut Ring, health: &[Health]) {
 }
 
 /// Checks all members concurrently. Results are ordered by member name. An unresponsive member counts as not alive.
-async fn check_health(nodes: &Nodes, ring: &Ring) -> Vec<Health> {
+async fn probe_all(nodes: &Nodes, ring: &Ring) -> Vec<Probe> {
     let mut requests = JoinSet::new();
     for (place, member) in ring::by_name(ring).into_iter().enumerate() {
         let (nodes, address) = (nodes.clone(), member.client_address.clone());
@@ -221,16 +212,16 @@ async fn check_health(nodes: &Nodes, ring: &Ring) -> Vec<Health> {
             let disk = if alive { nodes.disk(&address).await.unwrap_or_default() } else { None };
             let ring = if alive { nodes.ring(&address).await.ok() } else { None };
             let faults = ring.map(|ring| ring.faults().to_vec()).unwrap_or_default();
-            (place, Health { alive, ready, disk, faults })
+            (place, Probe { alive, ready, disk, faults })
         });
     }
-    let mut health = vec![Health::default(); ring.members.len()];
+    let mut probes = vec![Probe::default(); ring.members.len()];
     while let Some(joined) = requests.join_next().await {
         if let Ok((place, result)) = joined {
-            health[place] = result;
+            probes[place] = result;
         }
     }
-    health
+    probes
 }
 
 async fn is_ready(nodes: &Nodes, address: &str) -> bool {
@@ -247,12 +238,11 @@ async fn is_ready(nodes: &Nodes, address: &str) -> bool {
 fn write_text(
     out: &mut dyn Write,
     ring: &Ring,
-    health: &[Health],
+    probes: &[Probe],
     security: &Reports,
     findings: &Findings,
-    Partitions { keyspaces, role, .. }: &Partitions,
+    Store { role, health, .. }: &Store,
 ) -> io::Result<()> {
-    let keyspaces = keyspaces.as_ref();
     let partitions = ring.partitions();
     let (leaderless, unknown) = (ring.leaderless(), ring.unknown_leaders());
     let led = partitions as usize - leaderless - unknown;
@@ -266,19 +256,18 @@ fn write_text(
         writeln!(out, "{line}")?;
     }
     let yes = |is: bool| if is { "yes" } else { "NO" }.to_owned();
-    let rows = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
+    let rows = ring::by_name(ring).into_iter().zip(probes).map(|(member, probe)| {
         let leads = ring::led(ring, member).to_string();
         let state = state_text(member.state).to_owned();
-        vec![member.name.clone(), state, yes(health.alive), yes(health.ready), leads, member.client_address.clone()]
+        vec![member.name.clone(), state, yes(probe.alive), yes(probe.ready), leads, member.client_address.clone()]
     });
     let head = ["member", "state", "alive", "ready", "leads", "address"];
     for line in output::table(&head, &[4], &rows.collect::<Vec<_>>()) {
         writeln!(out, "{line}")?;
     }
-    let faults = faults::lines(&known_faults(ring, health));
-    if !faults.is_empty() {
-        writeln!(out, "\n{}", faults.join("\n"))?;
-    }
+    let damage_details = findings.paragraphs(&Platform::Processes);
+    let lines = health::summary(health).into_iter().chain(health::lines(health, !damage_details.is_empty()));
+    writeln!(out, "\n{}", Vec::from_iter(lines).join("\n"))?;
     let resizing = ring.resizing();
     if resizing > 0 {
         let done = partitions as usize - resizing;
@@ -288,92 +277,46 @@ fn write_text(
             "\n{done} of {partitions} partitions have {replicas}; `annulus plan --watch` shows the progress"
         )?;
     }
-    let missing = missing_members(ring, health);
-    let remedy = (leaderless > 0).then(|| {
-        "A partition needs a majority of its members. If their data is permanently lost, run `annulus members recover`.".to_owned()
-    });
     let is_denied = findings.0.iter().any(|report| report.presence == Presence::Denied);
     let denied = is_denied.then(|| "Checks and damage are shown only with the right `admin`.".to_owned());
-    let damage = findings.last_check().into_iter().chain(denied).chain(findings.paragraphs(&Platform::Processes));
-    let advice = unready_members(ring, health, findings)
+    let damage = findings.last_check().into_iter().chain(denied).chain(damage_details);
+    let has_certificate_finding = health.findings.iter().any(|finding| finding.kind == FindingKind::Certificate.name());
+    let warnings = if has_certificate_finding {
+        [security.policy_warnings(0), security.failed_handshakes()].concat()
+    } else {
+        security.warnings(0, unix_time())
+    };
+    for line in status_health::unexplained(ring, probes, health)
         .into_iter()
+        .chain(status_health::reasons_of_cut_off(findings, health))
         .chain(damage)
-        .chain(missing)
-        .chain(remedy)
-        .chain(full_disks(ring, health))
-        .chain(ring.replica_advice());
-    let advice = advice.chain(keyspaces.and_then(keyspaces::quota_warning));
-    for line in advice.chain(security.summary()).chain(security.warnings(0, unix_time())) {
+        .chain(security.summary())
+        .chain(warnings)
+    {
         writeln!(out, "\n{line}")?;
     }
     Ok(())
 }
 
-/// Returns a line for each running member that is not ready, unless its hung disk is the known cause.
-fn unready_members(ring: &Ring, health: &[Health], findings: &Findings) -> Option<String> {
-    let unready = ring::by_name(ring)
-        .into_iter()
-        .zip(health)
-        .filter(|(member, it)| it.alive && !it.ready && !is_hung(ring, member.id));
-    let reports = unready.filter_map(|(member, _)| findings.0.iter().find(|report| report.id == Some(member.id)));
-    Some(Vec::from_iter(reports.filter_map(|report| report.why_not_ready())).join("\n"))
-        .filter(|lines| !lines.is_empty())
-}
-
-/// Reports the members that are not alive, and the partitions that therefore have only one replica.
-fn missing_members(ring: &Ring, health: &[Health]) -> Option<String> {
-    let (alive, dead): (Vec<_>, Vec<_>) = ring::by_name(ring).into_iter().zip(health).partition(|(_, it)| it.alive);
-    let copies = |replicas: &[MemberId]| alive.iter().filter(|(member, _)| replicas.contains(&member.id)).count();
-    let last = ring.assignments().iter().filter(|assignment| copies(&assignment.replicas) == 1).count();
-    // A member that reports a hung disk is running, although it does not respond.
-    let dead = dead.iter().filter(|(member, _)| !is_hung(ring, member.id));
-    let dead: Vec<&str> = dead.map(|(member, _)| member.name.as_str()).collect();
-    let partitions = if last == 1 { "1 partition has".to_owned() } else { format!("{last} partitions have") };
-    let risk = match last {
-        // If no member responds at its own address, this client reaches the store in another way.
-        _ if dead.is_empty() || alive.is_empty() => return None,
-        1.. if ring.replication_factor > 1 => {
-            format!("{partitions} only one replica on a member that is alive. If it is lost, their keys are lost.")
-        }
-        _ => "Not all members are alive, so the store has less protection against failures.".to_owned(),
-    };
-    Some(format!("{risk} Start {}.", dead.join(", ")))
-}
-
-/// Reports the members whose disks are nearly full.
-fn full_disks(ring: &Ring, health: &[Health]) -> Option<String> {
-    let members = ring::by_name(ring).into_iter().zip(health);
-    let used = members.filter_map(|(member, health)| Some((&member.name, health.used_percent()?)));
-    let full = used.filter(|(_, percent)| *percent >= DISK_PRESSURE_PERCENT);
-    let full: Vec<String> = full.map(|(name, percent)| format!("{name} {percent} %")).collect();
-    (!full.is_empty()).then(|| {
-        format!(
-            "Disks are full or nearly full: {}. The store refuses writes when a disk is full. Delete keys, remove other files or enlarge the \
-             volume.",
-            full.join(", ")
-        )
-    })
-}
-
 fn write_json(
     out: &mut dyn Write,
     ring: &Ring,
-    health: &[Health],
+    probes: &[Probe],
     security: &Reports,
     findings: &Findings,
-    Partitions { restore, keyspaces, role }: &Partitions,
+    Store { restore, keyspaces, role, health }: &Store,
 ) -> io::Result<()> {
     let full_keyspaces = keyspaces.as_ref().map(|list| keyspaces::nearly_full(list).collect::<Vec<_>>());
     let restore = restore.as_ref().map(|restore| {
         let time = annulus_backup::format_time(restore.time_ms);
         json!({"time": time, "bytes": restore.bytes, "cancelling": restore.stage == Stage::Cancelling})
     });
-    let members = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
+    let members = ring::by_name(ring).into_iter().zip(probes).map(|(member, probe)| {
         json!({
             "id": member.id.to_string(), "name": member.name, "zone": member.zone, "state": state_text(member.state),
-            "alive": health.alive, "ready": health.ready, "leads": ring::led(ring, member),
-            "client_address": member.client_address, "disk_bytes_free": health.disk.map(|disk| disk.free_bytes),
-            "disk_bytes_total": health.disk.map(|disk| disk.total_bytes),
+            "alive": probe.alive, "ready": probe.ready, "leads": ring::led(ring, member),
+            "client_address": member.client_address, "disk_bytes_free": probe.disk.map(|disk| disk.free_bytes),
+            "disk_bytes_total": probe.disk.map(|disk| disk.total_bytes),
         })
     });
     let status = json!({
@@ -381,8 +324,8 @@ fn write_json(
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
         "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(), "unfinished_restore": restore,
-        "role": role.as_ref().map(status_role::to_json),
-        "nearly_full_keyspaces": full_keyspaces, "faults": known_faults(ring, health),
+        "health": health, "role": role.as_ref().map(status_role::to_json),
+        "nearly_full_keyspaces": full_keyspaces, "faults": known_faults(ring, probes),
         "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
     writeln!(out, "{status}")
@@ -390,6 +333,7 @@ fn write_json(
 
 #[cfg(test)]
 mod tests {
+    use annulus_client::node::Disk;
     use annulus_command::integrity::Report;
     use serde_json::Value;
 
@@ -410,6 +354,16 @@ mod tests {
         .unwrap()
     }
 
+    /// Returns the text and the JSON for a store whose members report no probes.
+    fn shown(ring: &Ring, probes: &[Probe], findings: &Findings) -> (String, Value) {
+        let (mut text, mut json) = (Vec::new(), Vec::new());
+        let health = judge_here(ring, probes, findings, &Store::default(), "none");
+        let store = Store { health, ..Store::default() };
+        write_text(&mut text, ring, probes, &Reports::default(), findings, &store).unwrap();
+        write_json(&mut json, ring, probes, &Reports::default(), findings, &store).unwrap();
+        (String::from_utf8(text).unwrap(), serde_json::from_slice(&json).unwrap())
+    }
+
     #[test]
     fn a_disk_that_is_nearly_full_is_reported() {
         let ring = ring(&[(Some(ID), None)]);
@@ -417,60 +371,34 @@ mod tests {
             [(21, 100, None), (20, 100, Some("node-1 80 %")), (0, 7, Some("node-1 100 %")), (0, 0, None)]
         {
             let disk = Some(Disk { free_bytes, total_bytes });
-            let health = [Health { alive: true, ready: true, disk, ..Health::default() }];
-            let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
-                .unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
-                .unwrap();
-            let text = String::from_utf8(text).unwrap();
+            let (text, json) =
+                shown(&ring, &[Probe { alive: true, ready: true, disk, ..Probe::default() }], &Findings::default());
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
-            let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!(json["members"][0]["disk_bytes_free"], free_bytes);
         }
     }
 
     #[test]
-    fn the_last_live_replica_of_a_partition_is_reported_with_the_members_to_start() {
-        let member = |number: u32| {
-            let id = format!("{number:016x}");
-            json!({"id": id, "name": format!("node-{number}"), "state": "active", "client_address": "h:1"})
-        };
-        let assignment = |partition: u32, replicas: &[u32]| {
-            let replicas: Vec<String> = replicas.iter().map(|number| format!("{number:016x}")).collect();
-            json!({"partition": partition, "replicas": replicas, "leader": replicas[0]})
-        };
-        let ring = serde_json::from_value(json!({
-            "cluster": "00010203-0405-0607-0809-0a0b0c0d0e0f", "epoch": 1, "partitions": 2, "replication_factor": 2,
-            "members": [member(1), member(2)], "assignments": [assignment(0, &[1, 2]), assignment(1, &[1])],
-        }));
-        let ring: Ring = ring.unwrap();
-        let health = |alive| Health { alive, ready: alive, ..Health::default() };
-        let text = missing_members(&ring, &[health(true), health(false)]).unwrap();
-        assert!(text.starts_with("2 partitions have only one replica") && text.ends_with("Start node-2."), "{text}");
-        assert_eq!(missing_members(&ring, &[health(true), health(true)]), None);
-        assert_eq!(missing_members(&ring, &[health(false), health(false)]), None);
-    }
-
-    #[test]
-    fn a_missing_member_is_reported_although_all_partitions_have_a_majority() {
+    fn a_member_is_reported_as_down_only_if_others_respond() {
         let ids = [1, 2, 3].map(|number| format!("{number:016x}"));
         let members = (1..).zip(&ids).map(
             |(number, id)| json!({"id": id, "name": format!("node-{number}"), "state": "active", "client_address": "h:1"}),
         );
-        let ring = serde_json::from_value(json!({
+        let ring: Ring = serde_json::from_value(json!({
             "cluster": "00010203-0405-0607-0809-0a0b0c0d0e0f", "epoch": 1, "partitions": 1, "replication_factor": 3,
             "members": Vec::from_iter(members), "assignments": [{"partition": 0, "replicas": ids, "leader": ids[0]}],
-        }));
-        let health = [true, true, false].map(|alive| Health { alive, ready: alive, ..Health::default() });
+        }))
+        .unwrap();
+        let probes = |alive: [bool; 3]| alive.map(|alive| Probe { alive, ready: alive, ..Probe::default() });
         let reports = [Presence::Denied, Presence::Denied, Presence::Silent("refused".to_owned())];
-        let (findings, mut text) =
-            (Findings(reports.map(|presence| Report { presence, ..Report::default() }).into()), Vec::new());
-        write_text(&mut text, &ring.unwrap(), &health, &Reports::default(), &findings, &Partitions::default()).unwrap();
-        let text = String::from_utf8(text).unwrap();
-        assert!(text.contains("against failures. Start node-3."), "{text}");
+        let findings = Findings(reports.map(|presence| Report { presence, ..Report::default() }).into());
+        let (text, _) = shown(&ring, &probes([true, true, false]), &findings);
+        assert!(text.contains("against failures.\n  Start node-3,") && !text.contains("This command"), "{text}");
         assert!(text.contains("damage are shown only with the right `admin`"), "{text}");
+        let (text, json) = shown(&ring, &probes([false; 3]), &findings);
+        assert!(text.contains("no response from the client address of node-1, node-2, node-3"), "{text}");
+        assert_eq!((&json["health"]["verdict"], &json["health"]["findings"]), (&json!("unknown"), &json!([])));
     }
 
     #[test]
@@ -484,14 +412,9 @@ mod tests {
             ([led, none, none, unknown], "1 of 4 partitions have a leader, 1 unknown", (2, 1), 4),
         ] {
             let ring = ring(&leaders);
-            let health = [Health { alive: true, ready: true, ..Health::default() }];
-            let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
-                .unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), &Partitions::default())
-                .unwrap();
-            assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
-            let json: Value = serde_json::from_slice(&json).unwrap();
+            let (text, json) =
+                shown(&ring, &[Probe { alive: true, ready: true, ..Probe::default() }], &Findings::default());
+            assert!(text.lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));
             let exit_code = match check_leaders(&ring) {
                 Ok(()) => 0,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use annulus_api::backup::{self as api, Keep, MomentList, RestoreBegin, RestoreFinish};
 use annulus_api::header::{NEXT, TALLY};
+use annulus_api::overview::{ArchiveProgress, BackupFinished};
 use annulus_api::route::Route;
 use annulus_types::id::{ClusterId, MomentId};
 use annulus_types::keyspace::Name;
@@ -207,7 +208,17 @@ impl Admin {
 
     /// Reports that the backup with this name is complete, so that the console shows it. Older releases reject the call.
     pub async fn report_backup(&self, name: &str) -> Result<()> {
-        let body = json(&annulus_api::overview::BackupFinished { id: name.to_owned() });
+        self.put_last_backup(name, None).await
+    }
+
+    /// Reports the newest backup of a continuous archive, the time at which it was complete, and the time of the newest
+    /// point. Both are Unix times. Older releases reject the call.
+    pub async fn report_archive(&self, backup: &str, finished_ms: u64, point_ms: u64) -> Result<()> {
+        self.put_last_backup(backup, Some(ArchiveProgress { finished_ms, point_ms })).await
+    }
+
+    async fn put_last_backup(&self, name: &str, archive: Option<ArchiveProgress>) -> Result<()> {
+        let body = json(&BackupFinished { id: name.to_owned(), archive });
         self.run(self.message(Method::PUT, Route::AdminLastBackup.path(), body)?, Safety::Idempotent).await.map(drop)
     }
 

@@ -190,6 +190,16 @@ impl Nodes {
         Ok(disk.map(|disk| Disk { free_bytes: disk.free_bytes, total_bytes: disk.total_bytes }))
     }
 
+    /// Returns the JSON of `/v1/health` from the member at this client or admin address. Releases add fields to it, so it has no type here.
+    pub async fn health_json(&self, address: &str) -> Result<Vec<u8>> {
+        /// The member waits for the reports of the others.
+        const GATHER_DEADLINE: Duration = Duration::from_secs(6);
+        let path = PathAndQuery::from_static(Route::StoreHealth.path());
+        let message = Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() };
+        let reply = self.send(address, message, GATHER_DEADLINE).await?;
+        if reply.status == StatusCode::OK { Ok(reply.body.to_vec()) } else { Err(refusal(&reply)) }
+    }
+
     /// Fetches the status of the node at this admin address.
     pub async fn status(&self, admin_address: &str) -> Result<Status> {
         let reply = self.get(admin_address, Route::AdminStatus.path()).await?;

@@ -67,23 +67,36 @@ pub struct Pages {
     start: Option<Bytes>,
     watch_id: Option<String>,
     moment: Option<MomentId>,
+    /// The sizes of the last page. Set if they are requested.
+    value_sizes: Option<Vec<u64>>,
+}
+
+/// The parts of a response that a [`Page`] has no fields for.
+struct Extras {
+    watch_id: Option<String>,
+    /// Empty unless they were requested.
+    value_sizes: Vec<u64>,
 }
 
 impl Client {
     /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page.
     pub async fn scan(&self, scan: &Scan) -> Result<Page> {
-        Ok(self.scan_from(scan, None, None).await?.0)
+        Ok(self.scan_from(scan, None, None, false).await?.0)
     }
 
-    /// Returns a page that starts at or after `start`, and its id for a watch.
+    /// Returns a page that starts at or after `start`.
     async fn scan_from(
         &self,
         scan: &Scan,
         start: Option<&[u8]>,
         moment: Option<MomentId>,
-    ) -> Result<(Page, Option<String>)> {
+        sizes: bool,
+    ) -> Result<(Page, Extras)> {
         let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
         let mut path = format!("{}?prefix={}&values={}", Route::List.path(), encode(&scan.prefix), scan.values);
+        if sizes {
+            path.push_str("&sizes=true");
+        }
         if let Some(limit) = scan.limit {
             path.push_str(&format!("&limit={limit}"));
         }
@@ -103,7 +116,7 @@ impl Client {
             Message { method: Method::GET, path: path_of(path)?, headers: HeaderMap::new(), body: Bytes::new() };
         let reply = self.run(Target::AnyMember, message, Safety::Read, scan.deadline).await?;
         match reply.status {
-            StatusCode::OK => Page::read_with_id(&reply.body, scan.values).map_err(|reason| unexpected_read(&reason)),
+            StatusCode::OK => Page::read(&reply.body, scan.values, sizes).map_err(|reason| unexpected_read(&reason)),
             _ => Err(read_refusal(&reply)),
         }
     }
@@ -116,7 +129,7 @@ impl Client {
 
 impl Pages {
     fn new(client: Client, scan: Scan) -> Self {
-        Self { client, scan: Some(scan), start: None, watch_id: None, moment: None }
+        Self { client, scan: Some(scan), start: None, watch_id: None, moment: None, value_sizes: None }
     }
 
     pub(crate) fn in_moment(self, id: MomentId) -> Self {
@@ -128,6 +141,16 @@ impl Pages {
         Self { start: Some(Bytes::copy_from_slice(key.as_ref())), ..self }
     }
 
+    /// Also requests the [size of each value](Self::value_sizes). Members of older releases reject this.
+    pub fn with_sizes(self) -> Self {
+        Self { value_sizes: Some(Vec::new()), ..self }
+    }
+
+    /// Returns the size of each value of the last page in bytes, in the order of its entries. Empty without [`Self::with_sizes`].
+    pub fn value_sizes(&self) -> &[u64] {
+        self.value_sizes.as_deref().unwrap_or_default()
+    }
+
     /// Returns the id from which a [watch](crate::watch::Request::after) receives every change after the first page. `None` before
     /// that page, and while members of an older release run.
     pub fn watch_id(&self) -> Option<&str> {
@@ -137,8 +160,10 @@ impl Pages {
     /// Fetches the next page, or returns `None` after the last. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
-        let (page, id) = self.client.scan_from(scan, self.start.as_deref(), self.moment).await?;
-        self.watch_id = self.watch_id.take().or(id);
+        let sizes = self.value_sizes.is_some();
+        let (page, extras) = self.client.scan_from(scan, self.start.as_deref(), self.moment, sizes).await?;
+        self.watch_id = self.watch_id.take().or(extras.watch_id);
+        self.value_sizes = sizes.then_some(extras.value_sizes);
         match &page.cursor {
             Some(cursor) => scan.cursor = Some(cursor.clone()),
             None => self.scan = None,
@@ -148,10 +173,12 @@ impl Pages {
 }
 
 impl Page {
-    /// Parses a page and its id. If `values` is set, every key must have a value.
-    fn read_with_id(body: &[u8], values: bool) -> std::result::Result<(Self, Option<String>), String> {
+    /// Parses a page. With `values`, every key must have a value, and with `sizes` a size.
+    fn read(body: &[u8], values: bool, sizes: bool) -> std::result::Result<(Self, Extras), String> {
         let page: annulus_api::Page<Item<'_>> =
             serde_json::from_slice(body).map_err(|error| format!("not a page of keys: {error}"))?;
+        let value_sizes: Option<_> = page.items.iter().filter(|_| sizes).map(|item| item.value_bytes).collect();
+        let extras = Extras { watch_id: page.id, value_sizes: value_sizes.ok_or("a size is missing")? };
         let entry = |item: Item<'_>| {
             let key = text::decode(item.key, item.key_base64).ok_or("a key is missing or invalid")?;
             let value = text::decode(item.value, item.value_base64);
@@ -163,7 +190,7 @@ impl Page {
             Ok(Entry { key: Bytes::from(key), version: Version(item.version), value, ttl })
         };
         let entries = page.items.into_iter().map(entry).collect::<std::result::Result<_, _>>()?;
-        Ok((Self { entries, cursor: page.cursor }, page.id))
+        Ok((Self { entries, cursor: page.cursor }, extras))
     }
 }
 
@@ -174,11 +201,12 @@ mod tests {
     #[test]
     fn parses_text_and_binary_entries() {
         let body = br#"{"items":[{"key":"a","version":3,"value":"x","ttl_ms":1500},{"key_base64":"/w==","version":4,"value_base64":"/wA="}],"cursor":"c"}"#;
-        let (page, _) = Page::read_with_id(body, true).unwrap();
+        let (page, _) = Page::read(body, true, false).unwrap();
         assert_eq!(page.cursor.as_deref(), Some("c"));
         assert_eq!((&page.entries[1].key[..], page.entries[1].value.as_deref()), (&[0xff][..], Some(&[0xff, 0][..])));
         assert_eq!([0, 1].map(|at: usize| page.entries[at].ttl), [Some(Duration::from_millis(1500)), None]);
-        assert!(Page::read_with_id(br#"{"items":[{"key":"a","version":3}],"cursor":null}"#, true).is_err());
-        assert!(Page::read_with_id(br#"{"items":[{"key":"a","version":3}]}"#, false).unwrap().0.cursor.is_none());
+        assert!(Page::read(br#"{"items":[{"key":"a","version":3}],"cursor":null}"#, true, false).is_err());
+        assert!(Page::read(body, true, true).is_err(), "the sizes are missing");
+        assert!(Page::read(br#"{"items":[{"key":"a","version":3}]}"#, false, false).unwrap().0.cursor.is_none());
     }
 }

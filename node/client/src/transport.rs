@@ -222,6 +222,7 @@ fn request(to: &Authority, message: &Message, cluster: Option<&HeaderValue>, bod
     *request.method_mut() = message.method.clone();
     *request.uri_mut() = uri;
     *request.headers_mut() = message.headers.clone();
+    annulus_api::agent::add_to(request.headers_mut());
     if let Some(cluster) = cluster {
         request.headers_mut().entry(CLUSTER).or_insert_with(|| cluster.clone());
     }

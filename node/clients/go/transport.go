@@ -134,6 +134,7 @@ func (s *sender) newRequest(ctx context.Context, op *operation, to target, store
 		return nil, err
 	}
 	request.URL.RawQuery = query
+	request.Header.Set("User-Agent", "annulus-go")
 	for name, value := range op.header {
 		request.Header[name] = []string{value}
 	}

@@ -86,6 +86,7 @@ export interface Report {
 export interface Overview {
   latency_bounds_ms: number[];
   last_backup?: { id: string; finished_ms: number };
+  last_point?: { time_ms: number };
   members: { id: string; name: string; error?: string; report?: Report }[];
 }
 
@@ -107,20 +108,139 @@ export interface TopRow extends Field<'name'> {
   requests_per_second: number;
   writes_per_second: number;
   bytes_per_second: number;
+  keys_per_second?: number;
   client?: Client;
 }
 
 export type TopList = 'keys' | 'prefixes' | 'locks' | 'keyspaces' | 'subjects' | 'conflicts';
 
+/** Prefixes of keys. */
+export interface KeyRights {
+  read: string[];
+  write: string[];
+}
+
 export interface Caller {
   subject?: string;
+  open: boolean;
+  admin: boolean;
+  keys: KeyRights;
+  inspect: string[];
   keyspace?: string;
+  keyspace_keys: KeyRights;
+  all_keyspaces: KeyRights;
+}
+
+export interface Finding {
+  kind: string;
+  severity: string;
+  message: string;
+  remedy?: string;
+  members?: string[];
+  names?: string[];
+}
+
+export interface Health {
+  verdict: string;
+  summary: string;
+  findings: Finding[];
+  unchecked: string[];
+}
+
+export interface BusiestClient {
+  client: Client;
+  requests_per_second: number;
+  bytes_per_second: number;
+}
+
+export interface Period {
+  start_ms: number;
+  requests_per_second: number;
+  errors_per_second: number;
+  limited_per_second: number;
+  median_ms?: number;
+  p99_ms?: number;
+  disk_used?: number;
+  busiest?: BusiestClient;
+}
+
+export interface StoreEvent {
+  time_ms: number;
+  kind: string;
+  members: string[];
+  message: string;
+}
+
+export interface Timeline extends Gathered {
+  step_ms: number;
+  periods: Period[];
+  events: StoreEvent[];
+  omitted_events: number;
+  lacks_moves: boolean;
+}
+
+export interface Revisions extends Gathered {
+  revision: Integer;
+  compacted_revision: Integer;
+  seen: { revision: Integer; first_ms: number; last_ms: number }[];
+}
+
+export interface OpenWatch {
+  id: string;
+  member: string;
+  keyspace?: string;
+  client: Client;
+  names: (Field<'name'> & { kind: string })[];
+  name_count: number;
+  age_ms: number;
+  lag_ms: number;
+  lag_revisions?: number;
+}
+
+export interface WatchList extends Gathered {
+  watches: OpenWatch[];
+  total: number;
+}
+
+export interface Lease {
+  id: string;
+  ttl_ms: number;
+  left_ms: number;
+  client?: Client;
+  age_ms?: number;
+  is_age_exact: boolean;
+  keys: Field<'name'>[];
+  more_keys: boolean;
+}
+
+export interface LeaseList extends Gathered {
+  leases: Lease[];
+  total: number;
+  more: boolean;
+}
+
+export interface KeyspaceLock extends Field<'name'> {
+  is_election: boolean;
+  holder: { lease: Lease };
+  blocked_by?: Field<'name'>;
+  waiting: { lease: Lease }[];
+  waiting_count: number;
+}
+
+export interface KeyspaceLockList extends Gathered {
+  locks: KeyspaceLock[];
+  more: boolean;
+}
+
+export interface KeyspaceKeys {
+  keys: (Field<'name'> & { value_bytes: number; mod_revision: Integer; lease?: string })[];
+  next?: Field<'name'>;
 }
 
 export interface Top extends Gathered, Record<TopList, TopRow[]> {
   seconds: number;
+  cut_lists?: string[];
   requests_per_second: number;
-  caller?: Caller;
 }
 
 export interface SlowRequest extends Field<'name'> {
@@ -146,8 +266,7 @@ export interface Slow extends Gathered {
 
 export interface Amount {
   keys: number;
-  /** Absent in a keyspace, where the console can only count the keys. */
-  bytes?: number;
+  bytes: number;
   accuracy: 'exact' | 'estimate' | 'at_least';
 }
 
@@ -162,7 +281,11 @@ export interface Usage {
   total: Amount;
   entries: (Amount & Field<'name'>)[];
   rest?: Amount;
-  keyspaces?: { name: string; keys: number; bytes: number; max_bytes: number }[];
+  largest?: (Field<'name'> & { bytes: number })[];
+  largest_is_complete?: boolean;
+  keyspaces?: { name: string; keys: number; bytes: number; history_bytes: number; max_bytes: number }[];
+  more_keyspaces?: number;
+  unavailable_partitions?: number;
   quotas: Quota[];
 }
 
@@ -188,6 +311,7 @@ export interface Page<Item> {
 export interface Item extends Field<'key'> {
   version: Integer;
   ttl_ms?: number;
+  value_bytes?: number;
 }
 
 /** A holder of a lock, or a client in its queue. */

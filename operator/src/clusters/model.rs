@@ -26,6 +26,8 @@ pub struct Observed {
     /// UIDs of pods that this resource owns but that are not members, by name. The operator deletes them.
     pub strays: BTreeMap<String, String>,
     pub store: Store,
+    /// The findings of the store. They are only shown.
+    pub health: Option<annulus_api::health::Health>,
     /// Steps that the store rejected in this round. The planner skips them.
     pub refused: Vec<Refused>,
     pub sidecars: ByVersion,

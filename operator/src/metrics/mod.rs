@@ -97,10 +97,11 @@ pub struct Metrics {
 }
 
 /// The conditions that are exported. Every cluster has all but the last.
-const CONDITIONS: [&str; 11] = [
+const CONDITIONS: [&str; 12] = [
     "Available",
     "Progressing",
     "Degraded",
+    "Healthy",
     "RingBalanced",
     "ZonesBalanced",
     "QuorumAtRisk",

@@ -9,7 +9,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use super::blocker::Blocker;
+use super::blocker::{Blocker, Reason};
 use super::objects::CONCURRENCY;
 use super::verdict::Verdict;
 use crate::text::{chain, shortened};
@@ -82,6 +82,21 @@ impl Finding {
             None => (self.phase, true, self.reason, format!("{}. Quotas apply also in an open store", self.message)),
         };
         Some(Self { is_accepted: true, is_ready, ..Self::new(phase, &reason, &message) })
+    }
+
+    /// Reports that the rights on all keyspaces are not written. `None`: the last status still applies.
+    pub(super) fn without_all_keyspaces(self, verdict: &Verdict, delay: &Blocker) -> Option<Self> {
+        let grants = verdict.access.spec.allow.iter().any(|grant| grant.keyspace.is_some());
+        // A changed spec may have lost such a right. An older release never had one.
+        let may_revoke = !is_confirmed(verdict) && delay.reason != Reason::ImageTooOld;
+        if !self.is_ready || !(grants || may_revoke) {
+            return Some(self);
+        }
+        if delay.reason.is_temporary() && is_confirmed(verdict) {
+            return None;
+        }
+        let message = format!("the rights on all keyspaces are not updated, but the others are: {}", delay.message);
+        Some(Self { is_accepted: true, ..Self::new("Pending", &delay.reason.name(), &message) })
     }
 
     fn new(phase: &'static str, reason: &str, message: &str) -> Self {

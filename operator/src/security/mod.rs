@@ -5,7 +5,7 @@
 //!                                     ▲
 //!                                  members: fingerprints and versions in use
 //!                                     ▼
-//!  rules, limits, tokens, discovery ─▶ policy, limits_and_audit, keyspace_rules ─▶ the store ─▶ report, access_status
+//!  rules, limits, tokens, discovery ─▶ policy, limits_and_audit, all_keyspaces, keyspace_rules ─▶ the store ─▶ report, access_status
 //! ```
 //!
 //! These rounds have their own queue, so a revocation never waits for a rolling update or a lost member. They never
@@ -19,6 +19,7 @@
 //! - No request without TLS goes to a store with `tls.members: Required`.
 
 mod access_status;
+mod all_keyspaces;
 mod authority;
 pub mod blocker;
 mod bundles;

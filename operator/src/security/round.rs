@@ -23,7 +23,7 @@ use super::request::Request;
 use super::state::{Memory, SecretsRead, State};
 use super::tokens::Tokens;
 use super::verdict::Verdict;
-use super::{authority, bundles, keyspace_rules, report, rules};
+use super::{all_keyspaces, authority, bundles, keyspace_rules, report, rules};
 use crate::context::Context;
 use crate::custom_resources::hibernation::hibernates;
 use crate::custom_resources::keyspaces::{has_access, store_of};
@@ -163,6 +163,8 @@ impl Round<'_> {
         let limits = verdicts.as_deref().map(|verdicts| ceilings.compose(verdicts));
         let (mut stored, delay) = self.sync_policy(&*stores, &at, verdicts.as_deref()).await;
         let limits_delay = self.sync_limits_and_audit(&*stores, &at, stored.as_mut(), limits.clone()).await.err();
+        let all_keyspaces_delay =
+            self.sync_all_keyspaces(&*stores, &at, stored.as_mut(), verdicts.as_deref()).await.err();
         let keyspace_delay = self.sync_keyspace_rules(&*stores, &at, stored.as_mut()).await.err();
         let has_unchecked = self.sync_keyspace_secrets().await;
         self.share_keyspaces(
@@ -183,6 +185,9 @@ impl Round<'_> {
                         lower_ceilings(verdict, limits.as_ref()?),
                     )?;
                 }
+                if let Some(delay) = &all_keyspaces_delay {
+                    finding = finding.without_all_keyspaces(verdict, delay)?;
+                }
                 Some((&*verdict.access, finding))
             });
         access_status::publish(&context.client, findings.collect(), (context.defaults.clock)()).await;
@@ -190,6 +195,7 @@ impl Round<'_> {
         let spec = &self.objects.resource.spec;
         let is_needed = !spec.access.ceilings.is_empty() || spec.security.audited_prefixes.is_some();
         self.blockers.extend(limits_delay.filter(|it| it.reason != Reason::ImageTooOld || is_needed));
+        self.blockers.extend(all_keyspaces_delay.filter(|it| it.reason != Reason::ImageTooOld));
         // An older release is enough for a spec without TLS.
         self.blockers
             .extend(delay.filter(|it| it.reason != Reason::ImageTooOld || self.wanted.members != MemberTlsStep::Off));
@@ -331,6 +337,23 @@ impl Round<'_> {
             let version = wanted.write(stores, at, self.context.fence).await?;
             stored.version = stored.version.max(version);
             self.memory.limits_in_store = Some((version, wanted));
+        }
+        Ok(())
+    }
+
+    async fn sync_all_keyspaces(
+        &mut self,
+        stores: &dyn Stores,
+        at: &[NodeAddress],
+        stored: Option<&mut VersionedPolicy>,
+        verdicts: Option<&[Verdict]>,
+    ) -> Result<(), Blocker> {
+        let Some((stored, wanted)) = stored.zip(verdicts.map(all_keyspaces::compose)) else { return Ok(()) };
+        let known = self.memory.all_keyspaces_in_store.as_ref();
+        if known.is_none_or(|(version, rules)| *version != stored.version || *rules != wanted) {
+            let version = all_keyspaces::write(stores, at, self.context.fence, self.objects.namespace, &wanted).await?;
+            stored.version = stored.version.max(version);
+            self.memory.all_keyspaces_in_store = Some((version, wanted));
         }
         Ok(())
     }

@@ -32,6 +32,7 @@ pub(super) fn check_all(
             let limits = ceilings.check(&namespace, &rule, access.spec.limits.as_ref())?;
             let max_bytes = SHARE_BYTES / if namespace == store_namespace { 1 } else { spec.access.namespaces.len() };
             let bytes = json_bytes(&(&name, &rule))
+                + access.spec.all_keyspaces(&namespace).map_or(0, |rule| json_bytes(&(&name, rule)))
                 + limits.as_ref().map_or(0, |limits| json_bytes(&(&name, limits)))
                 + if have_rates { json_bytes(&rule.subjects) } else { 0 };
             let (used_bytes, used) = used.entry(namespace.clone()).or_default();
@@ -64,6 +65,13 @@ fn check(
 ) -> Result<Rule, Rejection> {
     let rule =
         access.spec.rule(namespace).map_err(|error| Rejection { reason: "Invalid", message: error.to_string() })?;
+    if let Some(index) = access.spec.allow.iter().position(|grant| grant.keyspace.is_some())
+        && namespace != store_namespace
+    {
+        let message =
+            format!("spec.allow[{index}]: only a StorageAccess in namespace {store_namespace} can grant all keyspaces");
+        return Err(Rejection { reason: "BeyondLimits", message });
+    }
     check_rule(spec, store_namespace, namespace, &rule)?;
     Ok(rule)
 }
@@ -149,6 +157,25 @@ mod tests {
                 reasons(vec![access(namespace, &json!({"user": "alice"}), &json!([grant]))]),
                 [reason],
                 "{namespace} {grant}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_namespace_of_the_store_grants_all_keyspaces() {
+        let (all, other) = (json!({"keyspace": "*", "can": ["read"]}), json!({"keys": "a/", "can": ["read"]}));
+        for (namespace, allow, reason) in [
+            ("stores", json!([all, other]), ""),
+            ("a", json!([all, other]), "BeyondLimits"),
+            ("stores", json!([all]), "Invalid"),
+            ("stores", json!([{"keyspace": "shop", "can": ["read"]}, other]), "Invalid"),
+            ("stores", json!([{"keyspace": "*", "keys": "", "can": ["read"]}, other]), "Invalid"),
+            ("stores", json!([{"keyspace": "*", "can": ["read", "admin"]}, other]), "Invalid"),
+        ] {
+            assert_eq!(
+                reasons(vec![access(namespace, &json!({"user": "alice"}), &allow)]),
+                [reason],
+                "{namespace} {allow}"
             );
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use annulus_access::PrefixRules;
 use annulus_crds::security::{SecurityStatus, TlsMembers};
 use annulus_crds::{StorageCluster, StorageKeyspace};
 use kube::ResourceExt;
@@ -51,6 +52,8 @@ pub(super) struct Memory {
     pub(super) has_no_keyspace_rules: bool,
     /// A version of the policy, and the limits and audited prefixes that it is known to have.
     pub(super) limits_in_store: Option<(u64, Wanted)>,
+    /// A version of the policy, and the rights on all keyspaces for which it needs no change.
+    pub(super) all_keyspaces_in_store: Option<(u64, PrefixRules)>,
     pub(super) last_read: Option<SecretsRead>,
     /// The bundle in the ConfigMaps, and the time since when they have it.
     pub(super) published: Option<(String, i64)>,

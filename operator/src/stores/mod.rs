@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use annulus_access::{FullPolicy, VersionedPolicy};
+use annulus_api::health::Health;
 use annulus_api::role::RoleState;
 use annulus_client::admin::{Admin, Changed, Members, Plan};
 use annulus_client::keyspaces::{self, Keyspace, List};
@@ -90,6 +91,10 @@ pub trait Stores: Send + Sync {
     /// Returns the role of the store, or with `is_quick` that of its first partition.
     fn role(&self, _at: Vec<NodeAddress>, _is_quick: bool) -> BoxFuture<'_, Result<RoleState, Error>> {
         Box::pin(async { Err(Error::Unreachable("the store reports no role".to_owned())) })
+    }
+    /// Returns the findings of the store. `None` if the member does not respond, or runs an older release.
+    fn health(&self, _address: String) -> BoxFuture<'_, Option<Health>> {
+        Box::pin(async { None })
     }
     /// Lists the keyspaces.
     fn keyspaces(&self, _at: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, Error>> {
@@ -284,6 +289,12 @@ impl Stores for Http {
 
     fn role(&self, at: Vec<NodeAddress>, is_quick: bool) -> BoxFuture<'_, Result<RoleState, Error>> {
         Box::pin(async move { Ok(self.admin(&at)?.role(is_quick).await?) })
+    }
+
+    fn health(&self, address: String) -> BoxFuture<'_, Option<Health>> {
+        Box::pin(
+            async move { serde_json::from_slice(&self.node(&address).ok()?.health_json(&address).await.ok()?).ok() },
+        )
     }
 
     fn keyspaces(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, Error>> {

@@ -1,6 +1,6 @@
 //! Tests that access rules, tokens and the API server's keys reach the store, and tests of the NetworkPolicy.
 
-use annulus_access::{Policy, Subject, Token};
+use annulus_access::{Can, Grant, Policy, PrefixRule, PrefixRules, Subject, Token};
 use annulus_crds::StorageAccess;
 use annulus_fake_kubernetes::{Cluster, Fault, Rule};
 use k8s_openapi::ByteString;
@@ -35,6 +35,34 @@ pub fn put_secret(cluster: &Cluster, metadata: &Value, data: &[(&str, &str)]) {
 
 fn policy(scene: &Scene) -> Policy {
     scene.nodes.security().policy().policy
+}
+
+#[tokio::test]
+async fn the_right_on_all_keyspaces_waits_for_the_format_level_and_ends_with_its_entry() {
+    let mut scene = Scene::secured(json!({"security": {"clients": "Authenticated"}})).await;
+    let allow = json!([{"can": ["metrics"]}, {"keyspace": "*", "can": ["read"]}]);
+    let spec = json!({"cluster": "demo", "subjects": [{"serviceAccount": "app"}], "allow": allow});
+    let access = json!({"metadata": {"name": "app", "namespace": NAMESPACE}, "spec": spec});
+    scene.cluster.create::<StorageAccess>(&from_value(access).unwrap()).unwrap();
+    scene.until_secure().await;
+    scene.round().await;
+    assert_eq!(phase(&scene.cluster, NAMESPACE), "Pending ImageTooOld");
+    assert_eq!(policy(&scene).rules["default/app"].allow, [Grant::store(&[Can::Metrics])]);
+
+    let rule = |subject| PrefixRule::new(vec![subject], "*", vec![Grant::keys("", &[Can::Read])]);
+    let foreign = PrefixRules::from([("by-hand".to_owned(), rule(Subject::user("alice")))]);
+    scene.nodes.security().prefix_rules = Some(foreign.clone());
+    scene.until("the right", |scene| phase(&scene.cluster, NAMESPACE) == "InEffect InEffect").await;
+    let mut expected = foreign.clone();
+    expected.insert("default/app".to_owned(), rule(Subject::service_account(NAMESPACE, "app")));
+    assert_eq!(scene.nodes.security().prefix_rules, Some(expected));
+
+    scene.nodes.security().keeps_prefix_rules = true;
+    drop(scene.cluster.remove::<StorageAccess>(NAMESPACE, "app"));
+    grant(&scene.cluster, NAMESPACE, "");
+    scene.until("the delay", |scene| phase(&scene.cluster, NAMESPACE).starts_with("Pending")).await;
+    scene.nodes.security().keeps_prefix_rules = false;
+    scene.until("the revocation", |scene| scene.nodes.security().prefix_rules.as_ref() == Some(&foreign)).await;
 }
 
 #[tokio::test]

@@ -275,3 +275,38 @@ async fn a_step_goes_to_healthy_members_first_and_its_failure_is_an_event() {
     let notes = notes(&scene, "StepFailed");
     assert!(notes.len() == 1 && notes[0].contains("no response") && notes[0].contains(&names[0]), "{notes:?}");
 }
+
+#[tokio::test]
+async fn the_phase_is_degraded_only_together_with_the_condition() {
+    let (mut scene, names) = settled(3).await;
+    // A new pod would count as restarting.
+    scene.skip(120).await;
+    scene.nodes.set_unsettled(Some(&names[0]));
+    lose_reports(&scene, &names[0]);
+    for _ in 0..AFTER_SECONDS {
+        rounds(&mut scene, 1).await;
+        let is_degraded = condition(&scene, "Degraded").0.starts_with("True");
+        assert!(is_degraded || scene.status().phase != "Degraded", "{:?}", scene.status());
+    }
+    let (degraded, message) = condition(&scene, "Degraded");
+    assert_eq!((&*scene.status().phase, &*degraded), ("Degraded", "True MemberNotReady"), "{message}");
+}
+
+#[tokio::test]
+async fn the_condition_healthy_repeats_the_findings_and_follows_their_figures_once_per_minute() {
+    let (mut scene, _) = settled(3).await;
+    assert_eq!(condition(&scene, "Healthy").0, "Unknown Unknown");
+    let report = |scene: &Scene, message: &str| {
+        let finding = json!({"kind": "keyspace-quota", "severity": "warning", "message": message});
+        let health = json!({"verdict": "warning", "summary": message, "findings": [finding], "unchecked": []});
+        scene.nodes.set_health(Some(serde_json::from_value(health).unwrap()));
+    };
+    for (reported, count, shown) in
+        [("a 80 %", 1, "a 80 %"), ("a 81 %", 2, "a 80 %"), ("a 82 %", 60, "a 82 %"), ("b 82 %", 1, "b 82 %")]
+    {
+        report(&scene, reported);
+        rounds(&mut scene, count).await;
+        assert_eq!(condition(&scene, "Healthy"), ("False KeyspaceQuota".to_owned(), shown.to_owned()));
+    }
+    assert_eq!(scene.status().phase, "Running");
+}

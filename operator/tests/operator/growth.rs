@@ -124,6 +124,54 @@ async fn the_next_growth_waits_for_a_slow_volume() {
     assert_state(&scene, "True BelowThreshold", &[30; 3]);
 }
 
+/// A store whose claims request 100Gi, and whose volumes stay at 10Gi.
+async fn store_with_stuck_resize() -> Scene {
+    let mut scene = Scene::new(1, json!({"partitions": 4, "storage": {"size": "10Gi"}}));
+    scene.settle(100).await;
+    let names = scene.cluster.names::<PersistentVolumeClaim>(NAMESPACE);
+    scene.cluster.hold_resizes(&Vec::from_iter(names.iter().map(String::as_str)));
+    scene.change(json!({"storage": {"size": "100Gi"}}));
+    scene.until("the larger requests", |scene| requested_gib(scene) == [100; 3]).await;
+    scene
+}
+
+#[tokio::test]
+async fn a_lower_size_cancels_a_resize() {
+    let mut scene = store_with_stuck_resize().await;
+    let pods = scene.pod_uids();
+    scene.change(json!({"storage": {"size": "11Gi"}}));
+    scene.until("the lower requests", |scene| requested_gib(scene) == [11; 3]).await;
+    scene.cluster.hold_resizes(&[]);
+    scene.settle(100).await;
+    assert_eq!((requested_gib(&scene), scene.pod_uids()), (vec![11; 3], pods));
+}
+
+#[tokio::test]
+async fn an_older_kubernetes_cancels_no_resize_and_the_remedy_works() {
+    let mut scene = store_with_stuck_resize().await;
+    scene.cluster.reject_lower_requests();
+    scene.change(json!({"storage": {"size": "11Gi"}}));
+    scene.until("the explanation", |scene| json!(scene.status()).to_string().contains("needs Kubernetes 1.32")).await;
+    assert_eq!(requested_gib(&scene), [100; 3]);
+    scene.change(json!({"storage": {"size": "100Gi"}}));
+    scene.settle(100).await;
+    scene.add_class("other", true);
+    scene.change(json!({"storage": {"size": "11Gi", "storageClassName": "other"}}));
+    scene.settle(500).await;
+    assert_eq!(requested_gib(&scene), [11; 3]);
+}
+
+#[tokio::test]
+async fn a_hibernation_frees_the_volumes_for_an_offline_resize() {
+    let mut scene = store_with_stuck_resize().await;
+    scene.hibernate().await;
+    scene.cluster.hold_resizes(&[]);
+    scene.change(json!({"hibernate": false}));
+    scene.settle(100).await;
+    let sizes = Vec::from_iter(scene.claims().iter().map(|claim| bytes(claim, "/status/capacity/storage") / GIB));
+    assert_eq!(sizes, [100; 3]);
+}
+
 #[tokio::test]
 async fn a_disk_that_does_not_follow_its_volume_grows_only_once() {
     let mut scene = store().await;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use annulus_access::{
-    AuditRules, KeyspaceRules, LimitRules, MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy,
+    AuditRules, KeyspaceRules, LimitRules, MemberSecurity, MemberTlsStep, Policy, PrefixRules, Tls, VersionedPolicy,
 };
 use annulus_fake_kubernetes::Cluster;
 use annulus_operator::resources::pod::mounts_certificate;
@@ -29,6 +29,10 @@ pub struct Security {
     pub audit: AuditRules,
     /// Whether the format level is too low for limits and audited prefixes.
     pub lacks_limits: bool,
+    /// `None` if the format level is too low for them.
+    pub prefix_rules: Option<PrefixRules>,
+    /// Whether the store rejects a change of `prefix_rules`.
+    pub keeps_prefix_rules: bool,
     /// Number of requests for all parts of the policy.
     pub full_reads: u64,
     /// Members that do not respond, and get no new files.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use annulus_access::{FullPolicy, VersionedPolicy};
+use annulus_api::health::Health;
 use annulus_api::role::RoleState;
 use annulus_client::admin::{Changed, Members};
 use annulus_client::keyspaces::{Keyspace, List};
@@ -59,6 +60,7 @@ struct Inner {
     list_addresses: Vec<NodeAddress>,
     /// Fields of the store's role. `None`: requests for it fail.
     role: Option<Value>,
+    health: Option<Health>,
 }
 
 impl Nodes {
@@ -105,6 +107,11 @@ impl Nodes {
     /// Sets the checks and the damage that a member reports. With a text, its status requests fail.
     pub fn set_integrity(&self, member: &str, integrity: Value) {
         self.lock().integrity.insert(member.to_owned(), integrity);
+    }
+
+    /// Sets the findings that all members report.
+    pub fn set_health(&self, health: Option<Health>) {
+        self.lock().health = health;
     }
 
     /// Makes one member report that a replica is catching up.
@@ -245,6 +252,7 @@ impl Stores for Nodes {
         if !security.lacks_limits {
             (full.limits, full.audit) = (Some(security.limits.clone()), Some(security.audit.clone()));
         }
+        full.prefix_rules.clone_from(&security.prefix_rules);
         security.full_reads += 1;
         Box::pin(async { Ok(full) })
     }
@@ -259,6 +267,11 @@ impl Stores for Nodes {
         full.validate_limits_and_audit().unwrap();
         let mut security = self.security();
         assert!(!security.lacks_limits || (full.limits.is_none() && full.audit.is_none()), "an unknown field");
+        assert!(security.prefix_rules.is_some() || full.prefix_rules.is_none(), "an unknown field");
+        if security.keeps_prefix_rules && full.prefix_rules.is_some() && full.prefix_rules != security.prefix_rules {
+            return Box::pin(async { Err(stores::Error::Unreachable("timeout".to_owned())) });
+        }
+        security.prefix_rules = full.prefix_rules.or(security.prefix_rules.take());
         security.keyspace_rules = full.keyspace_rules.unwrap();
         security.limits = full.limits.unwrap_or_else(|| security.limits.clone());
         security.audit = full.audit.unwrap_or_else(|| security.audit.clone());
@@ -277,6 +290,10 @@ impl Stores for Nodes {
             json_patch::merge(&mut state, &role.ok_or_else(|| stores::Error::Unreachable("no response".to_owned()))?);
             Ok(serde_json::from_value(state).unwrap())
         })
+    }
+
+    fn health(&self, _: String) -> BoxFuture<'_, Option<Health>> {
+        Box::pin(async { self.lock().health.clone() })
     }
 
     fn keyspaces(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<List, stores::Error>> {

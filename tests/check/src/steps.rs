@@ -178,9 +178,10 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "browser",
-        command: "python3 -m unittest",
+        // Chromium cancels its requests when a network interface changes, for example at the start of a kind cluster.
+        command: "unshare --map-root-user --net python3 isolated.py",
         folder: "tests/browser",
-        needs: &[Tool::Python, Tool::Chromium, Tool::Nginx],
+        needs: &[Tool::Python, Tool::Chromium, Tool::Nginx, Tool::Namespaces],
         inputs: Some(Inputs { package: "annulus", paths: &["tests/browser", "tests/clients"] }),
         ..CLIENT
     },
@@ -188,7 +189,15 @@ pub(crate) const STEPS: &[Step] = &[
         name: "monitoring",
         command: "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc python3 -m unittest",
         folder: "tests/monitoring",
-        needs: &[Tool::Python, Tool::Helm, Tool::Openssl, Tool::Prometheus, Tool::Promtool, Tool::Namespaces],
+        needs: &[
+            Tool::Python,
+            Tool::Helm,
+            Tool::Chromium,
+            Tool::Openssl,
+            Tool::Prometheus,
+            Tool::Promtool,
+            Tool::Namespaces,
+        ],
         build: Some(Build {
             name: "build-operator",
             command: "cargo build --profile test --example api_server --bin annulus-operator",
@@ -198,7 +207,9 @@ pub(crate) const STEPS: &[Step] = &[
             paths: &[
                 "charts",
                 "docs/metrics.md",
+                "docs/monitoring.md",
                 "operator",
+                "tests/browser",
                 "tests/clients",
                 "tests/fake-kubernetes",
                 "tests/monitoring",

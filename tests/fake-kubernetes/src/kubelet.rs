@@ -120,6 +120,11 @@ impl Cluster {
         self.lock().machines.held_resizes = claims.iter().copied().map(str::to_owned).collect();
     }
 
+    /// Rejects every lower request of a claim, as Kubernetes does before version 1.32.
+    pub fn reject_lower_requests(&self) {
+        self.lock().store.rejects_lower_requests = true;
+    }
+
     /// Sets the number of steps for which a deleted pod keeps running. The default is 0.
     pub fn set_stop_steps(&self, steps: u32) {
         self.lock().machines.stop_steps = steps;

@@ -141,8 +141,15 @@ pub(crate) fn request_defaults(pod: &mut Value, range: &Value) {
     }
 }
 
+/// The allowed changes of the request of a claim.
+#[derive(Clone, Copy)]
+pub(crate) struct Resizing {
+    pub(crate) can_grow: bool,
+    pub(crate) can_lower: bool,
+}
+
 /// Rejects changes of immutable fields and invalid combinations.
-pub(crate) fn check_change(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<(), Error> {
+pub(crate) fn check_change(key: &Key, old: &Value, new: &Value, resizing: Resizing) -> Result<(), Error> {
     let finalizers = |object: &Value| object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
     if !old["metadata"]["deletionTimestamp"].is_null() {
         let before = finalizers(old);
@@ -159,7 +166,7 @@ pub(crate) fn check_change(key: &Key, old: &Value, new: &Value, can_grow: bool) 
         return Err(Error::invalid(key.kind, &key.name, why));
     }
     if key.kind == Kind::claims() {
-        check_claim(key, old, new, can_grow)?;
+        check_claim(key, old, new, resizing)?;
     }
     if key.kind == Kind::budgets() && !new["spec"]["minAvailable"].is_null() && !new["spec"]["maxUnavailable"].is_null()
     {
@@ -192,7 +199,7 @@ pub(crate) fn claim_bytes(claim: &Value) -> u64 {
     claim["spec"]["resources"]["requests"]["storage"].as_str().and_then(quantity::bytes).unwrap_or(0)
 }
 
-fn check_claim(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<(), Error> {
+fn check_claim(key: &Key, old: &Value, new: &Value, resizing: Resizing) -> Result<(), Error> {
     let fixed = |claim: &Value| {
         let mut spec = claim["spec"].clone();
         if let Some(requests) = spec["resources"].get_mut("requests").and_then(Value::as_object_mut) {
@@ -217,11 +224,15 @@ fn check_claim(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<()
              volumeAttributesClassName for bound claims",
         ));
     }
-    if after < before {
+    if after < before && !resizing.can_lower {
+        let why = "spec.resources.requests.storage: Forbidden: field can not be less than previous value";
+        return Err(Error::invalid(key.kind, &key.name, why));
+    }
+    if after < before && Some(after) <= old["status"]["capacity"]["storage"].as_str().and_then(quantity::bytes) {
         let why = "spec.resources.requests.storage: Forbidden: field can not be less than status.capacity";
         return Err(Error::invalid(key.kind, &key.name, why));
     }
-    if !can_grow {
+    if after > before && !resizing.can_grow {
         return Err(Error::forbidden(
             key,
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \

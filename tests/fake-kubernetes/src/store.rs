@@ -51,6 +51,7 @@ pub(crate) struct Store {
     random: u64,
     now_seconds: i64,
     wakers: Vec<Waker>,
+    pub(crate) rejects_lower_requests: bool,
 }
 
 impl Store {
@@ -62,6 +63,7 @@ impl Store {
             forgotten: 1,
             uids: 0,
             random: seed,
+            rejects_lower_requests: false,
             // An arbitrary fixed time: 2026-01-01T00:00:00Z.
             now_seconds: 1_767_225_600,
             wakers: Vec::new(),

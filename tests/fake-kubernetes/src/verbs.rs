@@ -208,7 +208,8 @@ impl Store {
         let can_grow = class
             .and_then(|class| self.get(&class))
             .is_some_and(|class| class["allowVolumeExpansion"].as_bool() == Some(true));
-        rules::check_change(key, old, new, can_grow)
+        let can_lower = !self.rejects_lower_requests;
+        rules::check_change(key, old, new, rules::Resizing { can_grow, can_lower })
     }
 
     fn store_changed(

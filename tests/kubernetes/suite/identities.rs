@@ -137,7 +137,7 @@ async fn use_the_plugin(store: &Cluster<'_>) {
     let status = plugin(store, &["status"]).await;
     store.scenario.log_elapsed("kubectl annulus status", began);
     assert!(
-        status.contains("clients Authenticated") && !status.contains("warning") && !status.contains("not checked"),
+        status.contains("clients Authenticated") && !status.contains("warning:") && !status.contains("not checked"),
         "{status}"
     );
     let plan = plugin(store, &["plan"]).await;

@@ -203,8 +203,10 @@ fn is_relayed(route: Route) -> bool {
 /// Only members serve the reports about the store.
 async fn deny_the_reports(team: &Team<'_>, other: &Team<'_>) {
     for (route, method) in operations("/v1/").filter(|(route, _)| !is_relayed(*route)) {
-        let status = if route == Route::Overview { 403 } else { 200 };
-        let report = team.direct.expect(status, &format!("{method} {}", route.path()), "").await.text();
+        // The team has no right in the keyspace, and may end no watch.
+        let is_denied = matches!(route, Route::Overview | Route::Timeline) || route.path().contains('{');
+        let line = format!("{method} {}", route.path().replace("{name}", "shop").replace("{id}", "1-1"));
+        let report = team.direct.expect(if is_denied { 403 } else { 200 }, &line, "").await.text();
         assert!(!report.contains(other.namespace), "{route:?}: {report}");
         assert!(route != Route::Usage || report.contains(team.namespace), "{report}");
     }

@@ -6,5 +6,6 @@ mod faults;
 mod keyspaces;
 mod moments;
 mod reads;
+mod reports;
 mod restores;
 pub(crate) mod scene;

@@ -18,10 +18,11 @@ async fn export_and_import_preserve_keys_and_ttls() {
     fs::write(folder.path().join("keys"), format!("\u{feff}{lines}")).expect("a file");
     assert!(shell.run("import keys", 0).1.contains("Imported 2500 keys"));
     let utf16: Vec<u8> = format!("\u{feff}{lines}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for (content, arguments) in [(&utf16[..], "import wide"), (&utf16[2..], "import wide --from 2")] {
-        fs::write(folder.path().join("wide"), content).expect("a file");
-        assert!(shell.run(arguments, 2).1.contains("the text is UTF-16; save it as UTF-8. Nothing was imported."));
-    }
+    fs::write(folder.path().join("wide"), &utf16).expect("a file");
+    assert!(shell.run("import wide", 0).1.contains("Imported 2500 keys"));
+    fs::write(folder.path().join("wide"), &utf16[2..]).expect("a file");
+    let without_mark = shell.run("import wide --from 2", 2).1;
+    assert!(without_mark.contains("the text is UTF-16; save it as UTF-8. Nothing was imported."));
     shell.run("touch p/0007 --ttl 1h", 0);
     shell.run("export p/ --file copy", 0);
     let copy = fs::read_to_string(folder.path().join("copy")).expect("an export");

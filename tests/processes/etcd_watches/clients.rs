@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::keyspaces::scene::WAIT_LIMIT;
 
 /// A stream of watches over gRPC, on its own connection.
-pub(super) struct Watches {
+pub(crate) struct Watches {
     requests: mpsc::Sender<std::io::Result<Frame<Bytes>>>,
     received: Received,
 }
@@ -64,7 +64,7 @@ impl Watches {
     }
 
     /// Sends one field of metadata.
-    pub(super) async fn over(
+    pub(crate) async fn over(
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         name: &str,
         value: &str,
@@ -88,7 +88,7 @@ impl Watches {
         self.requests.send(Ok(Frame::data(Format::Grpc.streamed(&request)))).await.unwrap();
     }
 
-    pub(super) async fn create(&mut self, create: WatchCreateRequest) -> WatchResponse {
+    pub(crate) async fn create(&mut self, create: WatchCreateRequest) -> WatchResponse {
         self.send(WatchRequest { create_request: Some(create), ..WatchRequest::default() }).await;
         let response = self.next().await.unwrap();
         assert!(response.created, "{response:?}");
@@ -99,7 +99,7 @@ impl Watches {
         self.send(WatchRequest { progress_request: Some(Empty {}), ..WatchRequest::default() }).await;
     }
 
-    pub(super) async fn next(&mut self) -> Result<WatchResponse, String> {
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse, String> {
         loop {
             let buffer = &mut self.received.buffer;
             let end = buffer.get(1..5).map(|mut length| 5 + length.get_u32() as usize);
@@ -111,7 +111,7 @@ impl Watches {
     }
 
     /// Reads one event for each revision from `first` to at least `last`. Returns the next revision.
-    pub(super) async fn expect_revisions(&mut self, first: u64, last: u64) -> u64 {
+    pub(crate) async fn expect_revisions(&mut self, first: u64, last: u64) -> u64 {
         let mut next = first;
         while next <= last {
             let response = self.next().await.unwrap();
@@ -169,7 +169,7 @@ pub(super) fn all_keys(start_revision: u64) -> WatchCreateRequest {
     WatchCreateRequest { range_end: "\0".into(), start_revision: start_revision.cast_signed(), ..one_key("\0") }
 }
 
-pub(super) fn one_key(key: &str) -> WatchCreateRequest {
+pub(crate) fn one_key(key: &str) -> WatchCreateRequest {
     WatchCreateRequest { key: key.to_owned().into(), ..WatchCreateRequest::default() }
 }
 

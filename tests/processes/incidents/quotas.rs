@@ -30,7 +30,11 @@ async fn a_full_quota_rejects_only_growth_also_after_members_fail() {
     until_counted(&store, &[0, 1, 2], 10).await;
     let rejected = member.expect(403, "PUT /v1/kv/a/10", "").await;
     assert_eq!((problem(&rejected), &rejected.json()["resource"]), ("quota-exceeded".to_owned(), &json!("keys")));
-    assert_eq!(member.expect(403, "PUT /v1/kv/a/1", "x".repeat(1000)).await.json()["limit"], 1024);
+    for (bytes, remedy) in [(1000, "delete at least 53 bytes"), (20_000, "the write alone exceeds the quota")] {
+        let rejected = member.expect(403, "PUT /v1/kv/a/1", "x".repeat(bytes)).await.json();
+        assert_eq!((&rejected["limit"], &rejected["found"]), (&json!(1024), &json!(bytes + 3)));
+        assert!(rejected["detail"].as_str().unwrap().contains(remedy), "{rejected}");
+    }
     let (put, delete) = (json!({"put": {"key": "a/new", "value": "1"}}), json!({"delete": {"key": "a/9"}}));
     member.expect(403, "POST /v1/txn", json!({"then": [delete], "else": [put]})).await;
     let then = json!([delete, put, {"increment": {"key": "a/counter"}}]);

@@ -57,9 +57,9 @@ async fn a_full_keyspace_accepts_puts_after_a_delete_or_a_higher_quota() {
     for field in ["bytes", "quota_bytes", "keys", "revision"] {
         until(field, WAIT_LIMIT, async || metric(&store, 0, field).await.filter(|found| listed[field] == *found)).await;
     }
-    for command in ["status", "keyspaces"] {
-        shell.check(command, 0, "full or nearly full: default 114 %");
-    }
+    let warning = "full or nearly full: default 114 %";
+    shell.check("keyspaces", 0, warning);
+    until(warning, WAIT_LIMIT, async || shell.run("status", 0).0.contains(warning).then_some(())).await;
     assert_eq!(json_of(&shell, "status")["nearly_full_keyspaces"], json!([listed]));
     assert_eq!(etcd.put("c", &value[1..]).await, Ok(6));
     assert_rejected(etcd.put("c", &value).await, "database space exceeded");

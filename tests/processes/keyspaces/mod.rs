@@ -5,4 +5,5 @@ mod balance;
 mod commands;
 mod faults;
 mod named;
+mod reading;
 pub(crate) mod scene;

@@ -32,7 +32,7 @@ impl Connection {
     }
 
     /// `head` is a method and a path, and one more line for each header.
-    async fn request(&mut self, head: &str, body: impl ToString) -> Result<Response<Incoming>> {
+    pub async fn request(&mut self, head: &str, body: impl ToString) -> Result<Response<Incoming>> {
         let mut lines = head.lines();
         let (method, path) = lines.next().and_then(|line| line.split_once(' ')).unwrap();
         let mut request = Request::builder().method(method).uri(path).header("host", "test");

@@ -119,6 +119,23 @@ async fn a_new_quota_that_is_full_gets_a_warning() {
 }
 
 #[tokio::test]
+async fn a_doubtful_limit_is_applied_with_a_warning() {
+    let dev = one_member().await;
+    let shell = dev.shell();
+    for (written, warning, max_keys) in [
+        ("100.000", "`100.000` is read as 100,", json!(100)),
+        ("0100", "`0100` is read as 64,", json!(64)),
+        (", maxBytes: 1Gi", "an empty value is read as not set", json!(null)),
+    ] {
+        shell.write("orders.yaml", &RULE.replace("maxKeys: 5", &format!("maxKeys: {written}")));
+        let (_, errors) = shell.run("access apply -f orders.yaml", 0);
+        assert!(errors.contains("warning: orders.yaml:5:"), "{errors}");
+        assert!(errors.contains(&format!("spec.limits.quotas[0].maxKeys: {warning}")), "{errors}");
+        assert_eq!(json_of(&shell, "access quota")[0]["max_keys"], max_keys);
+    }
+}
+
+#[tokio::test]
 async fn a_prefix_with_a_line_break_is_listed_in_the_form_that_removes_it() {
     let dev = one_member().await;
     let shell = dev.shell();

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use annulus_access::{Can, Grant};
-use annulus_harness::{problem, until};
+use annulus_harness::{Etcd, problem, until};
 use serde_json::{Value, json};
 
 use super::secured::{Secured, WAIT_LIMIT, owning};
@@ -112,4 +112,29 @@ async fn each_item_of_a_batch_counts_for_rights_quotas_limits_and_the_audit() {
 
     let results = statuses("alice", json!(vec![put("apple/key"); 200])).await;
     assert!(results.iter().filter(|status| **status == 429).count() > 150 && results[0] < 300, "{results:?}");
+}
+
+#[tokio::test]
+async fn the_usage_and_the_keys_of_a_keyspace_have_only_the_prefixes_that_a_subject_may_read() {
+    let rule = |user, keys| {
+        let allow = json!([{"keys": keys, "can": ["read", "write"]}]);
+        json!({"subjects": [{"user": user}], "keyspace": "shop", "allow": allow})
+    };
+    let rules = json!({"alice": rule("alice", "apple/"), "bob": rule("bob", "berry/")});
+    let secured = with_teams(json!({"prefix_rules": rules})).await;
+    secured.admin(0).await.expect(200, "POST /admin/v1/keyspaces/shop", json!({})).await;
+    let (mut alice, mut bob, mut root) =
+        (secured.user(0, "alice").await, secured.user(1, "bob").await, secured.user(2, "root").await);
+    for (user, key) in [(&mut alice, "apple/key"), (&mut bob, "berry/key")] {
+        user.expect(200, "POST /v3/kv/put", json!({"key": Etcd::encode(key)})).await;
+    }
+    for path in ["usage?keyspace=shop", "keyspaces/shop/keys?limit=9"] {
+        let own = alice.expect(200, &format!("GET /v1/{path}"), "").await.text();
+        assert!(own.contains("apple/key") && !own.contains("berry"), "{own}");
+        let all = root.expect(200, &format!("GET /v1/{path}"), "").await.text();
+        assert!(all.contains("apple/key") && all.contains("berry/key"), "{all}");
+        alice.expect(403, &format!("GET /v1/{path}&prefix=berry/"), "").await;
+        alice.expect(403, &format!("GET /v1/{}", path.replace("shop", "other")), "").await;
+    }
+    assert_eq!(alice.expect(200, "GET /v1/usage?keyspace=shop", "").await.json()["total"]["keys"], 1);
 }

@@ -17,7 +17,7 @@ const LEGEND: &str = "\
 #   other: all rights on `b`      all: all rights on `a`      operator: its certificate      the rest: only that right
 ";
 
-/// Labels, paths and bodies of requests. A new route does not compile without them. None of them changes the members.
+/// Labels, paths and bodies of requests. A new route with a parameter fails without them. None of them changes the members.
 fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value)> {
     let one = |path, body| vec![("", path, body)];
     let path = route.declaration().path;
@@ -57,35 +57,13 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::Usage => one("/v1/usage?prefix=a", Value::Null),
         Route::Audit => vec![("key", "/v1/audit?key=a", Value::Null), ("prefix", "/v1/audit?prefix=a", Value::Null)],
         Route::ConsoleFile => one("/ui/index.html", Value::Null),
-        Route::Txns
-        | Route::Top
-        | Route::Slow
-        | Route::Overview
-        | Route::Console
-        | Route::AdminLastBackup
-        | Route::AdminQuestions
-        | Route::Ring
-        | Route::Health
-        | Route::Ready
-        | Route::Metrics
-        | Route::OpenApi
-        | Route::AdminStatus
-        | Route::AdminBootstrap
-        | Route::AdminMembers
-        | Route::AdminReplicationFactor
-        | Route::AdminPolicy
-        | Route::AdminPlan
-        | Route::AdminKeyspaces
-        | Route::AdminHistory
-        | Route::AdminBackupParts
-        | Route::AdminRestore
-        | Route::AdminRestoreKeys
-        | Route::AdminRestoreFinish
-        | Route::AdminRole
-        | Route::AdminRoleRecords
-        | Route::AdminRecovery
-        | Route::AdminRecoveryStep => one(path, Value::Null),
+        Route::OpenWatch | Route::KeyspaceKeys | Route::KeyspaceLocks | Route::KeyspaceRevisions => {
+            one(route.path_with("none").leak(), Value::Null)
+        }
+        Route::KeyspaceLeases => one("/v1/keyspaces/none/leases?id=1", Value::Null),
         Route::Kept | Route::Unknown => unreachable!("members do not serve these"),
+        _ if path.contains('{') => panic!("{route:?} needs a sample"),
+        _ => one(path, Value::Null),
     }
 }
 

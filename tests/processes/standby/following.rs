@@ -5,6 +5,7 @@ use std::time::Duration;
 use ::http::Method;
 use annulus_client::PutOptions;
 use annulus_harness::{Dev, Etcd, Events, Http, until};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::scene::{Archive, BUCKET, FOLDER, rejection, rows, stale_content, until_followed};
@@ -135,6 +136,8 @@ async fn a_promotion_keeps_remaining_times_and_stops_the_old_primary() {
     let follower = archive.follower(&standby, "");
     follower.until_logged("following the archive").await;
     let (keys, keyspace) = (stale_content(&standby).await, rows(&standby).await);
+    let usage = Http::default().get(&standby.address(0), "/v1/keyspaces/default/keys").await.unwrap();
+    assert!(usage.text().contains("leased"), "{}", usage.text());
     let (lost_version, lost_revision) =
         (old.put("lost", "").await.unwrap().version, etcd.put("lost", "").await.unwrap());
     until("the key expires at the primary", WAIT_LIMIT, async || {
@@ -227,4 +230,29 @@ async fn a_promotion_can_first_apply_a_backup_after_the_end_of_the_chain() {
     archive.check(&primary, "backup create", "", 0, "uploaded");
     archive.check(&standby, "standby promote", "--latest --yes", 0, "is the primary");
     assert_eq!(content(&standby).await, content(&primary).await);
+}
+
+/// A nightly backup can be newer than the full backup of the archiver, but it has no later points.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_backup_does_not_keep_a_standby_from_the_points_of_the_archiver() {
+    let (archive, primary) = (Archive::new(FOLDER), store(1, 2).await);
+    let (early, late, keys) = (store(1, 2).await, store(1, 2).await, client(&primary));
+    let archiver = archive.archiver(&primary, "");
+    archiver.until_logged("archiving the changes").await;
+    archiver.signal(Signal::STOP);
+    Etcd::at(&primary.address(0)).put("first", "").await.unwrap();
+    archive.check(&primary, "backup create", "--name nightly", 0, "uploaded");
+    let follower = archive.follower(&early, "");
+    until_followed(&primary, &early).await;
+    assert!(follower.output().contains("`nightly`"), "{}", follower.output());
+
+    archiver.signal(Signal::CONT);
+    keys.put("second", "").await.unwrap();
+    let followed = tokio::time::timeout(Duration::from_secs(40), until_followed(&primary, &early)).await;
+    assert!(followed.is_ok(), "the follower waits for its search of every minute: {}", follower.output());
+
+    let follower = archive.follower(&late, "");
+    follower.until_logged("following the archive").await;
+    assert!(!follower.output().contains("`nightly`"), "{}", follower.output());
+    assert!(stale_content(&late).await.contains_key(&b"second"[..]));
 }

@@ -30,5 +30,12 @@ pub fn key_number(name: &[u8]) -> Option<usize> {
 
 /// A scan of all keys of one partition.
 pub fn scan_all() -> Scan {
-    Scan { prefix: Bytes::from_static(KEY_PREFIX.as_bytes()), after: None, limit: 1000, values: true, txns: None }
+    Scan {
+        prefix: Bytes::from_static(KEY_PREFIX.as_bytes()),
+        after: None,
+        limit: 1000,
+        values: true,
+        sizes: false,
+        txns: None,
+    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use annulus_command::connect::Connect;
 use annulus_command::input;
 use annulus_command::output::Format;
+use annulus_command::time::{self, Time};
 use annulus_types::keyspace::Name;
 use clap::{Args, Subcommand};
 
@@ -19,7 +20,7 @@ Examples:
   annulus backup create s3://backups/shop --key-file backup.key
   annulus backup list s3://backups/shop --key-file backup.key
   annulus backup restore s3://backups/shop --key-file backup.key --time 2030-01-31T09:15:00Z
-  annulus backup get s3://backups/shop orders/17 --key-file backup.key --time 2030-01-31T09:15:00Z
+  annulus backup get s3://backups/shop orders/17 --key-file backup.key --time '1h ago'
 
 See docs/backups.md";
 
@@ -147,9 +148,10 @@ pub(crate) struct ReadBackup {
     /// Read this backup [default: the newest backup or archived point]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Read the last backup or archived point at or before this time, such as 2030-01-31T09:15:00Z
-    #[arg(long, value_parser = input::time_ms, conflicts_with = "name")]
-    pub(crate) time: Option<u64>,
+    /// Read the last backup or archived point at or before this time, such as "1h ago", "2030-01-31 10:15" (local time)
+    /// or 2030-01-31T09:15:00Z
+    #[arg(long, value_parser = time::parse, conflicts_with = "name")]
+    pub(crate) time: Option<Time>,
     /// Use only the backups of the store whose id starts with this text, as `annulus backup list` shows it
     #[arg(long = "store", value_name = "ID", conflicts_with = "name")]
     pub(crate) store_id: Option<String>,
@@ -192,7 +194,7 @@ pub(crate) struct ScanBackup {
 #[derive(Debug, Args)]
 #[command(
     after_help = "The store rejects clients until the restore has finished, except with --keyspace or --prefix. \
-                  To resume a restore, repeat the command."
+                  To resume a restore, repeat the command. Replace a --time such as '1h ago' with the time that it printed."
 )]
 pub(crate) struct RestoreBackup {
     #[command(flatten)]
@@ -200,9 +202,10 @@ pub(crate) struct RestoreBackup {
     /// Restore this backup [default: the newest backup or archived point]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Restore the last backup or archived point at or before this time, such as 2030-01-31T09:15:00Z
-    #[arg(long, value_parser = input::time_ms, conflicts_with = "name")]
-    pub(crate) time: Option<u64>,
+    /// Restore the last backup or archived point at or before this time, such as "1h ago", "2030-01-31 10:15" (local time)
+    /// or 2030-01-31T09:15:00Z
+    #[arg(long, value_parser = time::parse, conflicts_with = "name")]
+    pub(crate) time: Option<Time>,
     /// Use only the backups of the store whose id starts with this text, as `annulus backup list` shows it
     #[arg(long = "store", value_name = "ID", conflicts_with = "name")]
     pub(crate) store_id: Option<String>,

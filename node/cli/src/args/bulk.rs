@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use annulus_command::connect::Connect;
 use annulus_command::input;
 use annulus_command::output::OutputOptions;
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 #[derive(Debug, Args)]
 #[command(
@@ -27,8 +27,8 @@ pub(crate) struct Touch {
 }
 
 const FORMAT: &str = "Each line is a JSON object with `key`, `value`, `version`, and `ttl_ms` if the key expires. Bytes that are not UTF-8 are in \
-                      `key_base64` and `value_base64`. `annulus import` reads the same lines. Neither command includes keyspaces: use \
-                      `annulus backup` for them.";
+                      `key_base64` and `value_base64`. `annulus import` reads the same lines, and writes them to /v1. With --keyspace, \
+                      the export has one revision, and `ttl_ms` is the remaining time of the key's lease.";
 
 #[derive(Debug, Args)]
 #[command(after_help = FORMAT)]
@@ -36,32 +36,71 @@ pub(crate) struct Export {
     /// Only keys with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: OsString,
+    #[command(flatten)]
+    pub(crate) source: super::data::Source,
     /// Write to this file instead of stdout
     #[arg(long, short, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Resume an interrupted export after the last complete line of the file
+    /// Resume an interrupted export after the last complete line of the file. With --keyspace, it needs --revision
     #[arg(long, requires = "file")]
     pub(crate) resume: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
 }
 
-const IMPORT: &str = "Reads the output of `annulus export`. Each key gets the TTL that remained at the time of the export. If the \
- import fails, the error names the line to resume at with --from LINE. Other lines may be written by then, \
- whatever the exit code. Importing a key twice writes the same value again.";
+const IMPORT: &str = "\
+If the import fails, the error names the number to resume at with --from. Other keys may be written by then, whatever the \
+exit code. Importing a key twice writes the same value again.
+
+A key of `annulus export` gets the TTL that remained at the time of the export. Consul flags and etcd leases are dropped.
+
+Examples:
+  annulus import config.jsonl
+  consul kv export app/ > app.json && annulus import app.json --dry-run
+  etcdctl get --prefix /app/ -w json > app.json && annulus import app.json --strip-prefix /app/ --prefix shop/
+  annulus import /etc/config --prefix config/
+
+See docs/files.md#import-keys";
 
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT)]
 pub(crate) struct Import {
-    /// The file to read; - is stdin
+    /// The file or folder to read; - is stdin
     #[arg(default_value = "-", value_name = "FILE")]
     pub(crate) file: PathBuf,
+    /// Format of the input [default: detected from the content]
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    pub(crate) format: Option<ImportFormat>,
+    /// Check the whole input, and print each key with what would happen to it. This changes nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Add this text to the start of each key, such as config/
+    #[arg(long, value_name = "NEW")]
+    pub(crate) prefix: Option<OsString>,
+    /// First remove this text from the start of each key. A key without it is an error
+    #[arg(long, value_name = "OLD")]
+    pub(crate) strip_prefix: Option<OsString>,
+    /// In a folder, include the files and folders whose names start with a dot
+    #[arg(long)]
+    pub(crate) hidden: bool,
     /// Skip keys that already exist
     #[arg(long)]
     pub(crate) if_absent: bool,
-    /// Start at this line number
-    #[arg(long, default_value_t = 1, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Start at this line of an export, entry of a list, or file of a folder
+    #[arg(long, default_value_t = 1, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from: u64,
     #[command(flatten)]
     pub(crate) connect: Connect,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ImportFormat {
+    /// The lines of `annulus export`
+    Annulus,
+    /// The output of `consul kv export`
+    Consul,
+    /// The output of `etcdctl get -w json`
+    Etcd,
+    /// A folder. The relative path of each file is its key
+    Folder,
 }

@@ -10,6 +10,8 @@ use annulus_command::connect::Connect;
 use annulus_command::exit::ExitCodes;
 use annulus_command::input;
 use annulus_command::output::{Format, OutputOptions};
+use annulus_command::time::{self, Time};
+use annulus_types::keyspace::Name;
 use clap::{Args, ValueEnum};
 
 const RETRY_HELP: &str = "To retry a write safely in a script, pass the same --idempotency-key to every attempt, and the time since the first \
@@ -94,10 +96,33 @@ impl Conditions {
     }
 }
 
+/// The keys that a command reads.
 #[derive(Debug, Args)]
+pub(crate) struct Source {
+    /// Read this keyspace of the etcd API, instead of the keys of /v1
+    #[arg(long, value_name = "NAME")]
+    pub(crate) keyspace: Option<Name>,
+    /// With --keyspace: read this earlier revision
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) revision: Option<i64>,
+    /// With --keyspace: read the revision of this time, such as "1h ago", "2030-01-31 10:15" or 2030-01-31T09:15:00Z
+    #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with = "revision")]
+    pub(crate) time: Option<Time>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "--history prints one line for each change, the oldest first: its revision, about when it was written, `put` or \
+                        `delete`, and the value. See docs/keyspaces.md#read-a-keyspace"
+)]
 pub(crate) struct Get {
     /// Key, literal or percent-encoded as `scan` prints it
     pub(crate) key: OsString,
+    #[command(flatten)]
+    pub(crate) source: Source,
+    /// With --keyspace: list the changes of the key that the keyspace still has
+    #[arg(long, conflicts_with_all = ["revision", "time", "consistency"])]
+    pub(crate) history: bool,
     /// Read consistency
     #[arg(long, value_enum, default_value = "linearizable", value_name = "LEVEL")]
     pub(crate) consistency: ConsistencyLevel,
@@ -165,9 +190,14 @@ pub(crate) struct Scan {
     /// Only keys with this prefix
     #[arg(default_value = "")]
     pub(crate) prefix: OsString,
+    #[command(flatten)]
+    pub(crate) source: Source,
     /// Also print the values
     #[arg(long)]
     pub(crate) values: bool,
+    /// Start each line with the size of the value in bytes, and a tab
+    #[arg(long)]
+    pub(crate) sizes: bool,
     /// Start at this key, or at the next key if it does not exist
     #[arg(long, value_name = "KEY")]
     pub(crate) start: Option<OsString>,

@@ -33,8 +33,8 @@ pub(crate) use backup::{
     AdminConnect, Backup, BackupCommand, CreateBackup, DeleteBackup, GetBackup, ReadBackup, RestoreBackup, ScanBackup,
     Storage, VerifyBackup,
 };
-pub(crate) use bulk::{Export, Import, Touch};
-pub(crate) use data::{Delete, Get, Put, Scan};
+pub(crate) use bulk::{Export, Import, ImportFormat, Touch};
+pub(crate) use data::{ConsistencyLevel, Delete, Get, Put, Scan, Source};
 pub(crate) use lock::{Elect, Lock, LockedCommand, Tied};
 pub(crate) use members::{Add, Change, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
 pub(crate) use node::Node;
@@ -142,10 +142,12 @@ fn connection_last(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
-/// Parses arguments. An empty environment variable counts as unset.
+/// Parses arguments, and sets the `User-Agent`. An empty environment variable counts as unset.
 fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, clap::Error> {
     let mut command = ignore_variables(T::command(), overridden_variables(&arguments));
     let mut matches = command.try_get_matches_from_mut(arguments)?;
+    let subcommands = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+    annulus_api::agent::set_command(&Vec::from_iter(subcommands.map(|(name, _)| name)).join(" "));
     T::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
@@ -198,9 +200,9 @@ pub(crate) enum Command {
     Watch(Watch),
     /// Change when keys expire, without changing their values
     Touch(Touch),
-    /// Export keys, values and remaining TTLs as JSON lines; keyspaces are not included
+    /// Export keys, values and remaining TTLs as JSON lines
     Export(Export),
-    /// Import keys from an export
+    /// Import keys from an export, from the JSON of Consul or etcdctl, or from a folder
     Import(Import),
     /// Create, list, verify, restore or delete backups
     Backup(Box<Backup>),

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use annulus_command::connect::Connect;
 use annulus_command::output::OutputOptions;
+use annulus_types::keyspace::Name;
 use clap::Args;
 
 const HELP: &str = "\
@@ -37,6 +38,9 @@ pub(crate) struct Watch {
     /// Watch the holders of the locks with this prefix; can be repeated
     #[arg(long = "lock-prefix", value_name = "PREFIX")]
     pub(crate) lock_prefixes: Vec<OsString>,
+    /// Watch this keyspace of the etcd API, instead of the keys of /v1. Its locks are keys, and its ids are revisions
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["locks", "lock_prefixes"])]
+    pub(crate) keyspace: Option<Name>,
     /// Also print the values
     #[arg(long)]
     pub(crate) values: bool,

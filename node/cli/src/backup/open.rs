@@ -3,9 +3,10 @@
 use std::io::Read;
 use std::path::Path;
 
-use annulus_backup::{Location, Repository};
+use annulus_backup::{Location, Repository, Target};
 use annulus_backup_coordinator::Store;
 use annulus_command::exit::Failure;
+use annulus_command::time::Time;
 
 use super::report::repository_failure;
 use crate::args::{AdminConnect, Storage};
@@ -49,5 +50,17 @@ fn read_key(path: &Path) -> Result<Vec<u8>, Failure> {
             Err(Failure::Usage(format!("the key file `{}` has more than {MAX_KEY_FILE_BYTES} bytes", path.display())))
         }
         Err(error) => Err(Failure::Usage(format!("the key file `{}` can't be read: {error}", path.display()))),
+    }
+}
+
+/// Returns the state that `--name` or `--time` selects. Reports the meaning of a relative or local time.
+pub(super) fn target(name: Option<&str>, time: Option<&Time>) -> Target {
+    match (name, time) {
+        (Some(name), _) => Target::Name(name.to_owned()),
+        (None, Some(time)) => {
+            time.report();
+            Target::Time(time.unix_ms())
+        }
+        (None, None) => Target::Latest,
     }
 }

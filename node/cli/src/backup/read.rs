@@ -8,7 +8,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
-use annulus_backup::{Error, Item, Point, Repository, Revisions, Scan, Scope, Target, format_time};
+use annulus_backup::{Error, Item, Point, Repository, Revisions, Scan, Scope, format_time};
 use annulus_backup_coordinator::restore::Request;
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format, escape_line, insert_bytes, span};
@@ -20,8 +20,7 @@ use super::notices::surprise_text;
 use super::open;
 use super::report::{self, repository_failure};
 use crate::args::{GetBackup, ReadBackup, ScanBackup};
-use crate::data::{absent, print_value};
-use crate::key_output::{insert_ttl, object, print};
+use crate::key_output::{absent, insert_ttl, object, print, print_value};
 
 /// The keys that the user has chosen.
 struct Source {
@@ -73,9 +72,8 @@ pub(super) async fn scan(arguments: &ScanBackup) -> Result<Value, Failure> {
 
 /// Chooses the point as a restore does, and reports its time.
 async fn source(arguments: &ReadBackup) -> Result<Source, Failure> {
+    let target = open::target(arguments.name.as_deref(), arguments.time.as_ref());
     let repository = Repository::open(&open::location(&arguments.storage)?).await.map_err(failure)?;
-    let target =
-        arguments.name.clone().map(Target::Name).or(arguments.time.map(Target::Time)).unwrap_or(Target::Latest);
     let request = Request { target, store: arguments.store_id.as_deref() };
     let (point, surprises) = request.resolve(&repository, &Stderr).await.map_err(|error| match error {
         annulus_backup_coordinator::Error::Repository(error) => failure(error),

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use annulus_backup::{Point, Repository, Surprise, Target, format_time};
+use annulus_backup::{Point, Repository, Surprise, format_time};
 use annulus_backup_coordinator::restore::{self, Keyspace, Prefix, Replaces, Request, Restored};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, keys, span};
@@ -21,9 +21,8 @@ use crate::args::{AdminConnect, RestoreBackup};
 /// Restores a backup, or a part of it.
 pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     let began = Instant::now();
+    let target = open::target(arguments.name.as_deref(), arguments.time.as_ref());
     let repository = open::repository(&arguments.storage).await?;
-    let target =
-        arguments.name.clone().map(Target::Name).or(arguments.time.map(Target::Time)).unwrap_or(Target::Latest);
     let request = Request { target, store: arguments.store_id.as_deref() };
     if let Some((prefix, into)) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
         return restore_prefix(&repository, &request, prefix, into, arguments).await;

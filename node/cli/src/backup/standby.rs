@@ -8,6 +8,7 @@ use annulus_api::route::Route;
 use annulus_backup::{Error, Repository, format_time};
 use annulus_backup_coordinator::Writer;
 use annulus_backup_coordinator::standby::{Follower, HandOver, Options, Plan, Promoted, Promoter, Wish};
+use annulus_command::confirm::confirmed;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::span;
@@ -19,7 +20,6 @@ use super::meter::Stderr;
 use super::report::{Report, failure, repository_failure};
 use super::{finish, open};
 use crate::args::{self, StandbyCommand};
-use crate::confirm::confirmed;
 
 /// A standby is behind if its point is this much older than its delay: two of the longest intervals of an archive.
 const BEHIND_AFTER: Duration = Duration::from_secs(120);

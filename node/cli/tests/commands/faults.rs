@@ -37,8 +37,13 @@ async fn status_names_each_fault_once_whichever_member_knows_it() {
         [json!([]), json!([ended(slow.clone()), link(2, 3)]), json!([ended(fault(1, "pauses")), link(3, 2), slow])];
     let fakes = start(reports).await;
     let (exit, stdout, stderr) = run(&fakes[0].address, &["status"]).await;
-    let lines = "\n\nlink_down: about node-2\nslow_disk: about node-3\npauses (ended): about node-1\nSee docs/";
-    assert!(exit == 0 && stdout.contains(lines), "{exit}: {stdout}{stderr}");
+    let shown = Vec::from_iter(stdout.lines().filter(|line| line.contains("about node")));
+    let lines = [
+        "warning (link-down): about node-2.",
+        "warning (slow-member): about node-3.",
+        "info (probation): about node-1.",
+    ];
+    assert!(exit == 0 && shown == lines, "{exit}: {stdout}{stderr}");
     let (_, stdout, _) = run(&fakes[0].address, &["status", "-o", "json"]).await;
     let shown: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(shown["faults"], json!([link(2, 3), slow, ended(fault(1, "pauses"))]));
@@ -56,7 +61,7 @@ async fn status_fails_only_if_a_majority_needs_a_hung_disk() {
         let mut fakes = start([json!([hung(2)]), json!([second]), json!([])]).await;
         fakes.truncate(3 - usize::from(is_third_down));
         let (exit, stdout, stderr) = run(&fakes[0].address, &["status"]).await;
-        assert!(exit == code && stdout.contains("hung_disk: about node-2"), "{exit}: {stdout}{stderr}");
+        assert!(exit == code && stdout.contains("(hung-disk): about node-2"), "{exit}: {stdout}{stderr}");
         assert_eq!(stderr.contains("Hung disks: node-2"), code == 4, "{stderr}");
     }
 }

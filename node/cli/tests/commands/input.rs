@@ -84,8 +84,9 @@ async fn a_closed_stdout_is_not_an_error() {
 #[tokio::test]
 async fn a_closed_stderr_changes_no_exit_code() {
     let etag = || vec![("etag", "\"7\"".into())];
-    let fake =
-        Fake::start([Turn::Answer(200, etag(), "x"), Turn::Answer(404, vec![], ABSENT), versioned(201, 1)]).await;
+    // The second 404 is for the request of the hint.
+    let absent = || Turn::Answer(404, vec![], ABSENT);
+    let fake = Fake::start([Turn::Answer(200, etag(), "x"), absent(), absent(), versioned(201, 1)]).await;
     for (arguments, code) in
         [(&["get", "k", "-v"][..], 0), (&["get", "k"], 1), (&["put", "k", "v", "-v"], 0), (&["gte"], 2)]
     {

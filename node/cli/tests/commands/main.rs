@@ -237,7 +237,7 @@ async fn ring_and_status_print_plain_text_without_a_terminal() {
     assert_eq!((exit, &printed["cluster"], &printed["assignments"][0]["partition"]), (0, &CLUSTER.into(), &0.into()));
     let (exit, stdout, _) = run(&fake.address, &["status"]).await;
     assert_eq!(exit, 0);
-    let line = stdout.lines().last().unwrap();
+    let line = stdout.lines().nth(2).unwrap();
     assert!(line.contains("yes") && line.contains("NO"), "{stdout}");
 }
 

@@ -100,9 +100,15 @@ async fn the_exit_code_reflects_the_transaction_outcome() {
         assert!(stderr.contains(words), "{stderr}");
     }
     let fake = Fake::start([]).await;
-    for (json, words) in
-        [("{", "`}` is missing"), (r#"{"then":[{"pot":{}}]}"#, "pot"), ("{}", "no operation and no condition")]
-    {
+    for (json, words) in [
+        ("{", "`}` is missing"),
+        (r#"{"then":[{"pot":{}}]}"#, "pot"),
+        ("{}", "no operation and no condition"),
+        (
+            r#"{"then":[{"increment":{"key":"a","by":null}}]}"#,
+            ":1:42: `then[0].increment.by`: a whole number is expected, not null",
+        ),
+    ] {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(json.as_bytes()).unwrap();
         let (exit, _, stderr) = run(&fake.address, &["txn", "-f", file.path().to_str().unwrap()]).await;

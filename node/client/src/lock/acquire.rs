@@ -327,7 +327,8 @@ impl Acquisition {
             return Err(invalid("owner", &owner, &format!("it must be 1 to {MAX_OWNER_BYTES} bytes")));
         }
         if description.len() > MAX_DESCRIPTION_BYTES {
-            let reason = format!("it must be at most {MAX_DESCRIPTION_BYTES} bytes");
+            let reason =
+                format!("it has {} bytes, and must be at most {MAX_DESCRIPTION_BYTES} bytes", description.len());
             return Err(invalid("description", &description, &reason));
         }
         let mut message = post(path(Route::Lock, &name, "")?, Bytes::new());

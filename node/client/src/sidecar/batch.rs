@@ -40,7 +40,7 @@ struct Shared {
 pub(super) async fn post(edge: &Arc<Edge>, parts: Parts, body: &mut RequestBody) -> Result<Response, Problem> {
     let timeout = check_head(&parts)?.map(str::to_owned);
     let (body, mut reservation) = edge.resources.read_body(body, MAX_BATCH_BODY_BYTES).await?;
-    let Batch::<Items> { items } = serde_json::from_slice(without_bom(&body))
+    let Batch::<Items> { items } = annulus_api::json::parse(without_bom(&body))
         .map_err(|error| invalid(format!("the body is not a batch: {error}; nothing was changed")))?;
     drop(body);
     batch::admit(&items, &edge.resources.memory, &mut reservation)?;

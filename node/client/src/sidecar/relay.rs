@@ -239,7 +239,7 @@ fn with_limit_of_store(edge: &Edge, problem: Problem) -> Problem {
     let own_limit = MAX_KEY_BODY_BYTES.min(edge.resources.memory.quota.limit());
     let limit = edge.client.directory().current().and_then(|table| table.ring.max_value_bytes());
     match limit.filter(|limit| problem.kind() == Kind::BodyTooLarge && *limit < own_limit) {
-        Some(limit) => upload::too_large(limit),
+        Some(limit) => upload::too_large(limit, upload::found_bytes(&problem)),
         None => problem,
     }
 }

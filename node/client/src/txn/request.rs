@@ -126,7 +126,7 @@ impl Request {
 
     /// Parses the JSON format of the HTTP API: `{"if":[…],"then":[…],"else":[…]}`.
     fn from_json(client: Client, json: &[u8]) -> Result<Self> {
-        let body: Txn = serde_json::from_slice(without_bom(json))
+        let body: Txn = annulus_api::json::parse(without_bom(json))
             .map_err(|error| invalid("transaction", "JSON", &error.to_string()))?;
         let request = Self::new(client);
         match body.id.clone() {

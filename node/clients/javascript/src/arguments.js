@@ -83,7 +83,7 @@ export const is = {
   array: ofType('an array', Array.isArray),
   flag: either(null, ofType('true or false', (value) => typeof value === 'boolean')),
   function: ofType('a function', (value) => typeof value === 'function'),
-  lock: ofType('a Lock', (value) => typeof value?.name === 'string' && typeof value.token === 'number'),
+  lock: ofType('a Lock', (value) => typeof value?.name === 'string' && Number.isInteger(value.token)),
   signal: either(null, ofType('an AbortSignal, such as `controller.signal`', (value) => typeof value?.throwIfAborted === 'function')),
   integer: inRange('a safe integer', Number.isSafeInteger),
   version: inRange('the version of an item, or 0', (value) => Number.isSafeInteger(value) && value >= 0),

@@ -7,6 +7,7 @@ import tls from 'node:tls';
 import { now } from './clock.js';
 import { onTimeout } from './waiting.js';
 
+const USER_AGENT = 'annulus-javascript';
 /** A response is lost if its body pauses for this many milliseconds. */
 const LONGEST_STALL_MS = 5000;
 /** Alerts that reject a client certificate. With TLS 1.3, they arrive after the request was sent, but the member has not read it. */
@@ -105,7 +106,7 @@ export class Transport {
    */
   #request(options) {
     const secureContext = this.#credentials.context?.();
-    if (!secureContext) return http.request({ ...options, agent: this.#agent });
+    if (!secureContext) return http.request({ ...options, agent: this.#agent }).setHeader('User-Agent', USER_AGENT);
     if (secureContext !== this.#context) {
       const agent = new https.Agent({ keepAlive: true, secureContext, rejectUnauthorized: true });
       agent.maxFreeSockets = this.#agent.maxFreeSockets;
@@ -113,7 +114,7 @@ export class Transport {
       this.#agent = agent;
       this.#context = secureContext;
     }
-    const request = https.request({ ...options, agent: this.#agent });
+    const request = https.request({ ...options, agent: this.#agent }).setHeader('User-Agent', USER_AGENT);
     if (this.#credentials.token) request.setHeader('Authorization', `Bearer ${this.#credentials.token()}`);
     return request;
   }

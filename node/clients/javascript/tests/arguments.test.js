@@ -87,6 +87,30 @@ test('wrong arguments are errors that name the remedy', async (t) => {
   assert.equal(fake.received.length, 0);
 });
 
+test('a number that JSON would write as null is never sent', async (t) => {
+  const fake = await Fake.start(t, ok());
+  /** @type {((store: any, number: number) => unknown)[]} */
+  const calls = [
+    (store, number) => store.increment('a', number),
+    (store, number) => store.put('a', '1', { ttlMs: number }),
+    (store, number) => store.put('a', '1', { ifVersion: number }),
+    (store, number) => store.delete('a', { ifVersion: number }),
+    (store, number) => store.touch('a', { ttlMs: number }),
+    (store, number) => store.lock('a', { ttlMs: number }),
+    (store, number) => store.moment({ keepMs: number }),
+    (store, number) => store.transaction().increment('a', number).run(),
+    (store, number) => store.transaction().put('a', '1', { ttlMs: number }).run(),
+    (store, number) => store.transaction().ifVersion('a', number).run(),
+    (store, number) => store.transaction().ifLock({ name: 'a', token: number }).run(),
+  ];
+  for (const call of calls) {
+    for (const number of [NaN, Infinity, -Infinity]) {
+      await assert.rejects(async () => call(new Client(fake.endpoint), number), /must be .*nothing was changed/, `${call} with ${number}`);
+    }
+  }
+  assert.equal(fake.received.length, 0);
+});
+
 test('absent options, agreeing conditions and an infinite timeout are valid', async (t) => {
   const store = new AnyClient((await Fake.start(t, ok(3))).endpoint, undefined);
   for (const options of [undefined, { ttlMs: undefined, signal: null }, { ifVersion: 0, ifAbsent: true }, { timeoutMs: Infinity }]) {

@@ -103,7 +103,8 @@ class TransactionBuilder:
         """Requires that this lock is held at the moment of the transaction."""
         if not hasattr(lock, "name") or not hasattr(lock, "token"):
             raise _arguments.wrong_type("lock", lock, "an acquired lock")
-        self._conditions.append({**pack("lock", _arguments.filled("lock", lock.name)), "token": lock.token})
+        token = _arguments.integer("lock.token", lock.token)
+        self._conditions.append({**pack("lock", _arguments.filled("lock", lock.name)), "token": token})
         return self
 
     def put(self: Self, key: Data, value: Data, *, ttl: Ttl = None) -> Self:

@@ -130,7 +130,8 @@ class Transport:
     async def open(self, to: Endpoint, message: Message, limit: Limit, *, reuse: bool = True) -> Exchange:
         """Sends a request, and waits for the headers of the response. The caller must close the connection."""
         token, context = self._credentials.token, self._credentials.context
-        request = message.with_headers({"Authorization": f"Bearer {token.current()}"} if token else {}).encode(to)
+        credentials = {"Authorization": f"Bearer {token.current()}"} if token else {}
+        request = message.with_headers({"User-Agent": "annulus-python", **credentials}).encode(to)
         tls = context.current() if context else None
         connection = (self._reuse(to, tls) if reuse else None) or await self._connect(to, tls, limit.part(limit.connect_by))
         try:

@@ -6,6 +6,7 @@ import datetime
 import math
 import unittest
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 from annulus import InvalidRequest
@@ -37,6 +38,9 @@ WRONG_TYPES: Cases = [
     ("on_lost", lambda store: store.lock("a", on_lost="exit")),
     ("version", lambda store: store.transaction().if_version("a", 1.5)),
     ("lock", lambda store: store.transaction().if_lock("job")),
+    ("lock.token", lambda store: store.transaction().if_lock(SimpleNamespace(name="job", token=None))),
+    ("by", lambda store: store.increment("a", math.nan)),
+    ("by", lambda store: store.transaction().increment("a", None)),
     ("id", lambda store: store.open_moment(1)),
 ]
 WRONG_VALUES: Cases = [
@@ -56,6 +60,9 @@ WRONG_VALUES: Cases = [
     ("id", lambda store: store.transaction("")),
     ("id", lambda store: store.open_moment("../kv/a")),
     ("keep", lambda store: store.moment(keep=-1)),
+    ("keep", lambda store: store.moment(keep=math.nan)),
+    ("ttl", lambda store: store.touch("a", ttl=math.nan)),
+    ("ttl", lambda store: store.lock("a", ttl=math.inf)),
 ]
 
 

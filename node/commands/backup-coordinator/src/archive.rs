@@ -28,6 +28,7 @@ use crate::create::{Writer, time_name};
 use crate::error::{Error, StoreFailure};
 use crate::observer::Event;
 use crate::primary::{Duty, RoleCheck};
+use crate::reporter::Reporter;
 use crate::store::{MOMENT_LEASE, describe};
 
 /// The archive is behind if its next mark is this late.
@@ -104,6 +105,7 @@ struct Chain<'a> {
     options: &'a Options<'a>,
     due: &'a Due,
     periods: &'a Periods,
+    reporter: &'a Reporter,
     id: String,
     /// Time of the latest attempt at a mark. Of two marks with one number, readers use the one with the later time.
     attempted_ms: Cell<u64>,
@@ -122,6 +124,20 @@ struct Archived {
 
 /// Archives until an error ends it.
 pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due, periods: &Periods) -> Result<Infallible, Error> {
+    let reporter = Reporter::default();
+    tokio::select! {
+        ended = write_chains(writer, options, due, periods, &reporter) => ended,
+        never = reporter.run(&writer.store.admin) => Ok(never),
+    }
+}
+
+async fn write_chains(
+    writer: &Writer,
+    options: &Options<'_>,
+    due: &Due,
+    periods: &Periods,
+    reporter: &Reporter,
+) -> Result<Infallible, Error> {
     periods.refresh(writer).await;
     let mut role = RoleCheck::new(&writer.store, &writer.repository, &*writer.observer).await?;
     loop {
@@ -134,7 +150,8 @@ pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due, periods: &Pe
         let moment = writer.dated(writer.store.admin.create_moment(MOMENT_LEASE)).await?;
         let (id, attempted_ms) = (time_name(moment.time_ms), Cell::new(moment.time_ms));
         let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
-        let chain = Chain { writer, options, due, periods, id, attempted_ms, last, backup: RefCell::default() };
+        let chain =
+            Chain { writer, options, due, periods, reporter, id, attempted_ms, last, backup: RefCell::default() };
         let ended = tokio::select! {
             ended = chain.write_marks(&mut role) => ended,
             error = chain.write_backups() => Err(error),
@@ -229,6 +246,7 @@ impl Chain<'_> {
         let previous = self.last.replace(Archived { moment, number, at });
         if self.due.get().is_some() {
             self.report_progress();
+            self.reporter.add_point(self.last.borrow().moment.time_ms);
         }
         self.release(previous.moment).await;
         Ok(true)
@@ -237,9 +255,9 @@ impl Chain<'_> {
     /// Writes a full backup now and in every period. Returns only if the first one fails, because the chain is then useless.
     async fn write_backups(&self) -> Error {
         loop {
-            let Archived { moment, number, .. } = self.last.borrow().clone();
-            let written = self.write_backup(&moment, number).await;
-            self.release(moment).await;
+            let archived = self.last.borrow().clone();
+            let (number, written) = (archived.number, self.write_backup(&archived).await);
+            self.release(archived.moment).await;
             let delay = match written {
                 Ok(()) => self.options.full_every,
                 Err(error) if self.due.get().is_none() => return error,
@@ -256,8 +274,8 @@ impl Chain<'_> {
     }
 
     /// Writes a full backup, and deletes the points that are too old.
-    async fn write_backup(&self, moment: &Moment, number: u64) -> Result<(), Error> {
-        let repository = &self.writer.repository;
+    async fn write_backup(&self, archived: &Archived) -> Result<(), Error> {
+        let (repository, moment, number) = (&self.writer.repository, &*archived.moment, archived.number);
         let prefix = format!("{}-", self.options.name);
         let name = format!("{prefix}{}", time_name(moment.time_ms));
         let keep_from_ms = self.keep_from_ms(moment);
@@ -267,6 +285,8 @@ impl Chain<'_> {
         let backup = self.writer.write(&started, moment).await?;
         self.backup.replace(Some(name.clone()));
         self.report_progress();
+        let finished_ms = moment.time_ms.saturating_add(millis(archived.at.elapsed()));
+        self.reporter.add_backup(&name, finished_ms, self.last.borrow().moment.time_ms);
         self.writer.observer.notify(Event::Archived(&backup));
         match repository.expire_chains(Some(&backup.moment.store), &prefix, keep_from_ms).await {
             Ok(Deleted { blocked_by: Some(reason), .. }) => self.writer.observer.notify(Event::DataKept(&reason)),
@@ -279,7 +299,6 @@ impl Chain<'_> {
 
     /// Returns the time of the oldest point that must remain after the backup of this moment.
     fn keep_from_ms(&self, moment: &Moment) -> u64 {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         // A new process has not seen time pass, so a jump of all its clocks must not expire the whole archive.
         let (periods, store) = (self.periods.get().unwrap_or_default(), moment.cluster.to_string());
         let archived_ms = periods.iter().filter(|it| it.store == store).map(|it| it.last_time_ms).max();
@@ -302,4 +321,8 @@ impl Chain<'_> {
             let _ = self.writer.store.admin.end_moment(moment.id).await;
         }
     }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

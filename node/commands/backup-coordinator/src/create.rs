@@ -111,7 +111,7 @@ impl Writer {
         let backup = self.write(&started, &moment).await?;
         // If this fails, the moment expires.
         let _ = self.store.admin.end_moment(moment.id).await;
-        // If this fails, only the console lacks the backup.
+        // If this fails, only the console and the metrics lack the backup.
         let _ = self.store.admin.report_backup(&backup.name).await;
         Ok(Created::Written(backup))
     }

@@ -22,6 +22,7 @@ mod error;
 mod keyspaces;
 mod observer;
 mod primary;
+mod reporter;
 pub mod restore;
 mod role;
 pub mod standby;

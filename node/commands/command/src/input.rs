@@ -145,30 +145,6 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads a time in RFC 3339 format, and returns it in milliseconds since 1970.
-pub fn time_ms(text: &str) -> Result<u64, String> {
-    let parse = || {
-        let (local, zone) = text.split_at(text.rfind(['Z', '+', '-'])?);
-        let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-        let local_ms = u64::try_from(local.as_millis()).ok()?;
-        if zone == "Z" {
-            return Some(local_ms);
-        }
-        let (hours, minutes) = zone[1..].split_once(':')?;
-        let number = |text: &str, limit| text.parse::<u64>().ok().filter(|number| text.len() == 2 && *number < limit);
-        let offset_ms = (number(hours, 24)? * 60 + number(minutes, 60)?) * 60_000;
-        match zone.as_bytes()[0] {
-            b'+' => local_ms.checked_sub(offset_ms),
-            b'-' => Some(local_ms + offset_ms),
-            _ => None,
-        }
-    };
-    parse().ok_or_else(|| {
-        "write a valid date and time with its zone, such as 2030-01-31T09:15:00Z or 2030-01-31T10:15:00+01:00"
-            .to_owned()
-    })
-}
-
 /// Reads a number of replicas.
 pub fn replicas(text: &str) -> Result<u32, String> {
     let replicas = text.parse().ok().filter(|replicas| (1..=7).contains(replicas));
@@ -240,18 +216,6 @@ fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_time_needs_its_zone() {
-        for text in ["1970-01-02T00:00:00.5Z", "1970-01-02T01:30:00.500+01:30", "1970-01-01T19:00:00.5-05:00"] {
-            assert_eq!(time_ms(text), Ok(86_400_500), "{text}");
-        }
-        for text in
-            ["", "yesterday", "1970-01-02", "1970-01-02T00:00:00", "1970-01-02T00:00:00+1", "1970-01-02T00:00:00Z01:00"]
-        {
-            assert!(time_ms(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn every_name_is_read_back_from_our_output() {

@@ -22,8 +22,6 @@ const RUNNING_SOURCE: [&str; 8] =
     ["from", "follow", "from_ca", "from_server_name", "from_cert", "from_cert_key", "from_user", "from_password_file"];
 /// Maximum number of partitions in an error.
 const SHOWN_PARTITIONS: usize = 16;
-/// Use of a quota from which there is a warning.
-const FULL_PERCENT: u64 = 80;
 
 /// Arguments of `keyspaces`. `T` selects the store.
 #[derive(Debug, Args)]
@@ -242,7 +240,7 @@ pub fn outcome_unknown(reason: &str) -> Failure {
 
 /// Returns the keyspaces that are full or nearly full.
 pub fn nearly_full(list: &List) -> impl Iterator<Item = &Keyspace> {
-    list.keyspaces.iter().filter(|keyspace| used_percent(keyspace) >= FULL_PERCENT)
+    list.keyspaces.iter().filter(|keyspace| annulus_health::is_nearly_full(keyspace.bytes, keyspace.quota_bytes))
 }
 
 /// Describes the keyspaces that are full or nearly full, with the remedy.

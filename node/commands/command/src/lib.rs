@@ -17,10 +17,12 @@ macro_rules! eprintln {
 }
 
 pub mod check;
+pub mod confirm;
 pub mod connect;
 pub mod credentials;
 pub mod exit;
 pub mod faults;
+pub mod health;
 pub mod input;
 pub mod integrity;
 pub mod keyspaces;
@@ -34,4 +36,5 @@ pub mod progress;
 pub mod recovery;
 pub mod ring;
 pub mod stdout;
+pub mod time;
 pub mod troubleshooting;

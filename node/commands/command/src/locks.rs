@@ -24,12 +24,15 @@ pub struct Locks<T: Args> {
     prefix: OsString,
     /// Also list the waiting clients
     #[arg(long, short)]
-    waiters: bool,
+    pub waiters: bool,
+    /// List the locks and elections of this keyspace, which clients of etcd use
+    #[arg(long, value_name = "NAME")]
+    pub keyspace: Option<String>,
     #[command(flatten)]
     pub store: T,
     /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
-    output: Format,
+    pub output: Format,
 }
 
 impl<T: Args> Locks<T> {
@@ -62,7 +65,7 @@ impl<T: Args> Locks<T> {
                 writeln!(out, "{line}")?;
             }
         } else if self.output == Format::Text && io::stderr().is_terminal() {
-            eprintln!("no locks are held");
+            eprintln!("no locks are held in /v1; for those of etcd clients, add --keyspace NAME");
         }
         Ok(out.flush()?)
     }

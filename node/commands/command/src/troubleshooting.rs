@@ -13,6 +13,8 @@ Documentation:
 pub const CANNOT_CONNECT: &str = "cannot-connect";
 /// The entry for slow members, hung disks and links that are down.
 pub const FAULTS: &str = "faults";
+/// The entry for the findings about the health of a store.
+pub const FINDINGS: &str = "findings";
 /// The general entry, for failures without a known cause.
 pub const FIRST_STEPS: &str = "first-steps";
 /// The entry for a partition without a leader.

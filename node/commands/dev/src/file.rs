@@ -9,10 +9,11 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use annulus_access::Clients;
+use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_crds::StorageClusterSpec;
 use annulus_crds::storage_cluster::Settings;
-use annulus_files::yaml::Documents;
+use annulus_files::yaml::{Documents, Warning};
 use annulus_files::{Error as FileError, Mistake, load};
 use annulus_node::config::{Error as ConfigError, Partial};
 use annulus_security::access::documents::of_cluster;
@@ -94,10 +95,20 @@ struct Metadata {
 /// Path of an invalid field, and the reason.
 type FieldError = (&'static [&'static str], String);
 
+/// Reads a file. Adds its warnings to `notes`, also if it is invalid, because they can explain the error.
+fn read_file(path: &Path, notes: &mut Vec<String>) -> Result<DesiredStore, FileError> {
+    let text = load(path, MAX_BYTES)?;
+    let in_file = |mistake| FileError::mistake(path, mistake);
+    let documents = Documents::parse(&text).map_err(in_file)?;
+    let wanted = of_documents(&documents);
+    let note = |warning: &Warning| format!("warning: {}", warning.in_file(path));
+    notes.extend(documents.warnings().iter().map(note));
+    wanted.map_err(in_file)
+}
+
 /// Parses the StorageCluster in a file, which may also contain objects of other kinds.
-fn read(text: &str) -> Result<DesiredStore, Mistake> {
-    let documents = Documents::parse(text)?;
-    let mut clusters = manifest::objects(&documents)?;
+fn of_documents(documents: &Documents<'_>) -> Result<DesiredStore, Mistake> {
+    let mut clusters = manifest::objects(documents)?;
     clusters.retain(|object| manifest::kind(*object) == Some(KIND));
     let cluster = match clusters[..] {
         [cluster] => cluster,
@@ -117,7 +128,7 @@ fn read(text: &str) -> Result<DesiredStore, Mistake> {
         let at = path.iter().try_fold(cluster, |part, name| part.field(name).ok_or(part)).unwrap_or_else(|last| last);
         at.mistake(format!("{}: {reason}", path.join(".")))
     })?;
-    Ok(DesiredStore { rules: of_cluster(&documents, &wanted.name)?, ..wanted })
+    Ok(DesiredStore { rules: of_cluster(documents, &wanted.name)?, ..wanted })
 }
 
 /// Validates a document.
@@ -223,11 +234,14 @@ fn without_effect(fields: &[&str]) -> Option<String> {
 impl FileWatcher {
     /// Reads a file for the first time; standard input if the path is `-`.
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
-        let failed = |error: FileError| Failure::Usage(error.to_string());
         // Taken before reading, so that a concurrent edit is detected by the next check.
         let seen = stamp(path).ok();
-        let text = load(path, MAX_BYTES).map_err(failed)?;
-        let wanted = read(&text).map_err(|mistake| failed(FileError::mistake(path, mistake)))?;
+        let mut warnings = Vec::new();
+        let wanted = read_file(path, &mut warnings);
+        for warning in warnings {
+            eprintln!("{warning}");
+        }
+        let wanted = wanted.map_err(|error| Failure::Usage(error.to_string()))?;
         let next = Instant::now() + INTERVAL;
         Ok(Self { path: path.to_owned(), seen, running: wanted.clone(), last: wanted, next })
     }
@@ -275,12 +289,14 @@ impl FileWatcher {
             return None;
         }
         self.seen = Some(stamp);
-        let wanted = load(&self.path, MAX_BYTES);
-        let wanted = wanted.and_then(|text| read(&text).map_err(|mistake| FileError::mistake(&self.path, mistake)));
-        match wanted {
+        let mut warnings = Vec::new();
+        let change = match read_file(&self.path, &mut warnings) {
             Ok(wanted) => self.compare(wanted),
             Err(error) => unchanged(error.to_string()),
-        }
+        };
+        let mut change = change.unwrap_or_default();
+        change.notes.extend(warnings);
+        (change != Change::default()).then_some(change)
     }
 
     /// Returns the differences between the running store and the file's new content.
@@ -331,6 +347,10 @@ mod tests {
     use crate::layout::Layout;
 
     const HEAD: &str = "apiVersion: annulus.dev/v1alpha1\nkind: StorageCluster\nmetadata: {name: demo}\n";
+
+    fn read(text: &str) -> Result<DesiredStore, Mistake> {
+        of_documents(&Documents::parse(text)?)
+    }
 
     fn spec(spec: &str) -> String {
         format!("{HEAD}spec:\n{spec}")
@@ -445,6 +465,17 @@ mod tests {
         assert_eq!(watcher.check(), None);
         fs::write(&path, spec("  replicas: 4\n")).unwrap();
         assert_eq!(watcher.check().unwrap().members, Some(4));
+    }
+
+    #[test]
+    fn an_edit_with_a_doubtful_number_is_applied_with_a_warning() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("cluster.yaml");
+        let mut watcher = watcher(&path);
+        fs::write(&path, spec("  replicas: 010\n")).unwrap();
+        let Change { members, notes, .. } = watcher.check().unwrap();
+        assert_eq!((members, notes.len()), (Some(8), 1));
+        assert!(notes[0].contains("cluster.yaml:5:13: spec.replicas: `010` is read as 8"), "{notes:?}");
     }
 
     #[test]

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use annulus_access::{
-    Can, ClientTls, Clients, FullPolicy, Grant, MIN_TOKEN_BYTES, MemberTlsStep, Rule, Subject, Token,
+    ALL_KEYSPACES, Can, ClientTls, Clients, FullPolicy, Grant, MIN_TOKEN_BYTES, MemberTlsStep, PrefixRule, Rule,
+    Subject, Token,
 };
 use annulus_client::{Builder, Client};
 use annulus_command::eprintln;
@@ -92,6 +93,11 @@ impl Tls {
                 policy.tokens.push(token.clone());
             }
             policy.rules.insert(ADMIN.to_owned(), admin_rule());
+            // Below its format level, the store would reject the whole policy.
+            if let Some(rules) = &mut full.prefix_rules {
+                let allow = vec![Grant::keys("", &[Can::Read, Can::Write])];
+                rules.insert(ADMIN.to_owned(), PrefixRule::new(vec![Subject::user(ADMIN)], ALL_KEYSPACES, allow));
+            }
             rules::edit(full, |all| {
                 all.retain(|name, _| !name.starts_with(FILE_PREFIX));
                 all.extend(rules.iter().map(|(name, rule)| (format!("{FILE_PREFIX}{name}"), rule.clone())));

@@ -1,4 +1,5 @@
-//! The client's side of etcd's API. The import of a keyspace reads an etcd with it, and the [`sidecar`] calls the members.
+//! The client's side of etcd's API. The import of a keyspace reads an etcd with it, the [`sidecar`] calls the members,
+//! and the command line reads a keyspace with the [`reader`].
 //!
 //! ```text
 //!  channel: chooses a server ─▶ link: one HTTP/2 connection ─▶ responses: messages, within a memory limit
@@ -10,6 +11,7 @@
 
 mod channel;
 mod link;
+pub mod reader;
 mod responses;
 pub mod sidecar;
 

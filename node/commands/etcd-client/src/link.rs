@@ -154,6 +154,7 @@ impl Link {
         *request.method_mut() = if is_probe { Method::GET } else { Method::POST };
         *request.headers_mut() = call.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(call.format.content_type()));
+        annulus_api::agent::add_to(request.headers_mut());
         request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
         self.sender.clone().try_send_request(request).await.map_err(|mut error| match error.take_message() {
             Some(_) => Failure::NotSent(format!("{}: the connection is closed", self.address)),

@@ -38,19 +38,28 @@ pub struct Arguments {
 pub(crate) async fn run(source: &impl Source, arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { key, prefix, keyspace, limit, output } = arguments;
     let name = parameter(&key.as_deref().or(prefix.as_deref()).map(input::name).unwrap_or_default());
-    let keyspace =
-        keyspace.as_ref().map(|name| format!("&keyspace={}", parameter(name.as_bytes()))).unwrap_or_default();
+    let filter = keyspace.as_ref().map(|name| format!("&keyspace={}", parameter(name.as_bytes()))).unwrap_or_default();
     let (route, kind) = (Route::Audit.path(), if key.is_some() { "key" } else { "prefix" });
     let report =
-        Report::<AuditLog>::get(source, &format!("{route}?{kind}={name}{keyspace}&limit={limit}"), GATHER_TIME * 4)
+        Report::<AuditLog>::get(source, &format!("{route}?{kind}={name}{filter}&limit={limit}"), GATHER_TIME * 4)
             .await?;
     let AuditLog { coverage, audited, kept_since, events } = &report.body;
     let (head, rows) =
         (["time", "action", "key", "client", "outcome", "member"], Vec::from_iter(events.iter().map(row)));
     report.print(*output, |_| if rows.is_empty() { Vec::new() } else { table(&head, &[], &rows) })?;
-    if !audited {
+    if key.is_some() && events.iter().any(|event| event.action == AuditAction::DeleteRange.name()) {
         eprintln!(
-            "annulus: this {kind} is not audited, so its changes are not recorded; add a prefix with `annulus access audit PREFIX`, or \
+            "annulus: a `delete_range` is listed if its range has this key, even if the key did not exist then; the first deletion after \
+             the last put has removed it"
+        );
+    }
+    if !audited {
+        let (place, option) = match keyspace.as_deref().map(cells::text) {
+            Some(name) => (format!("a keyspace `{name}`"), format!(" --keyspace {name}")),
+            None => ("/v1 (keys of etcd clients need --keyspace)".to_owned(), String::new()),
+        };
+        eprintln!(
+            "annulus: this {kind} is not audited in {place}, so its changes are not recorded; add a prefix with `annulus access audit PREFIX{option}`, or \
              on Kubernetes in spec.security.auditedPrefixes"
         );
     } else if rows.is_empty() && *output == Format::Text && coverage.missing.is_empty() {

@@ -43,6 +43,21 @@ pub(crate) fn client(client: Option<&Client>) -> String {
     text(&agent.as_ref().map_or(sender.clone(), |agent| format!("{sender} ({agent})")))
 }
 
+/// Joins the first of `count` names. `None` means that there are more, but not how many.
+pub(crate) fn some_of(names: impl Iterator<Item = String>, count: Option<u64>) -> String {
+    let names = Vec::from_iter(names);
+    match count.map(|count| count.saturating_sub(names.len() as u64)) {
+        _ if names.is_empty() => "-".to_owned(),
+        Some(0) => names.join(", "),
+        Some(rest) => format!("{} and {} more", names.join(", "), self::count(rest)),
+        None => format!("{} and more", names.join(", ")),
+    }
+}
+
+pub(crate) fn span(span_ms: u64) -> String {
+    output::span(std::time::Duration::from_millis(span_ms))
+}
+
 /// Shortens a time in RFC 3339 to milliseconds.
 pub(crate) fn time(time: &str) -> String {
     text(&time.get(..23).map_or(time.to_owned(), |start| format!("{start}Z")))
@@ -62,6 +77,6 @@ pub(crate) fn missing(Coverage { members, missing }: &Coverage) -> Option<String
     let names = Vec::from_iter(missing.iter().take(SHOWN_MEMBERS).map(|name| text(name))).join(", ");
     let (count, further) = (missing.len(), if missing.len() > SHOWN_MEMBERS { ", …" } else { "" });
     (count > 0).then(|| {
-        format!("{count} of {members} members did not respond ({names}{further}); their requests are not included")
+        format!("{count} of {members} members did not respond ({names}{further}), so the result can be incomplete")
     })
 }

@@ -50,7 +50,7 @@ pub(crate) async fn run(source: &impl Source, Arguments { limit, output }: &Argu
     let rows = Vec::from_iter(requests.iter().map(row));
     report.print(*output, |_| if rows.is_empty() { Vec::new() } else { table(&head, &[1, 2, 3, 4, 5], &rows) })?;
     if rows.is_empty() && *output == Format::Text {
-        eprintln!("The members list no request of {threshold_ms} ms or longer that you may see.");
+        eprintln!("No request of {threshold_ms} ms or longer is visible to you.");
     }
     cells::missing(coverage).inspect(|warning| eprintln!("annulus: {warning}"));
     Ok(())

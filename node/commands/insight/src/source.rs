@@ -13,6 +13,9 @@ pub trait Source {
     /// Sends `GET` for a path with its query to any member, and returns the body of a successful response. `needs` is the time for
     /// which the member may work on it.
     fn get(&self, path: &str, needs: Duration) -> impl Future<Output = Result<Vec<u8>, Failure>>;
+
+    /// Like [`Self::get`], for `DELETE`. It is not repeated if it may have had an effect.
+    fn delete(&self, path: &str, needs: Duration) -> impl Future<Output = Result<Vec<u8>, Failure>>;
 }
 
 /// Time in which a member gathers the reports of the others.
@@ -29,6 +32,17 @@ pub fn unsupported() -> Failure {
     Failure::Refused(
         "a sidecar or an older member has responded; use the address of a member that runs a newer release".to_owned(),
     )
+}
+
+/// Whether an older member has rejected a request because it does not know this parameter.
+pub(crate) fn lacks_parameter(failure: &Failure, name: &str) -> bool {
+    matches!(failure, Failure::Refused(reason) if reason.contains(&format!("`{name}` is not a parameter")))
+}
+
+/// Returns the error for a `DELETE` without a result.
+pub fn outcome_unknown(reason: &str) -> Failure {
+    let remedy = "Run the command again without --yes: it shows the watch or the lease if that still exists.";
+    Failure::OutcomeUnknown(format!("the outcome is unknown: {reason}\n  {remedy}")).see("outcome-unknown")
 }
 
 /// Encodes the value of a query parameter.

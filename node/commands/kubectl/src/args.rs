@@ -7,10 +7,10 @@ use annulus_command::keyspaces::Keyspaces;
 use annulus_command::locks::Locks;
 use annulus_command::output::Format;
 use annulus_command::recovery::Confirm;
+use annulus_command::time::{self, Time};
 use annulus_command::troubleshooting::DOCUMENTATION;
 use annulus_command::{check, input};
 use clap::{Args, Parser, Subcommand};
-use k8s_openapi::jiff::Timestamp;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -261,9 +261,10 @@ pub(crate) struct Restore {
     /// Restore the newest state in the destination of this StorageBackupSchedule
     #[arg(long, value_name = "NAME")]
     pub(crate) schedule: Option<String>,
-    /// With --schedule: restore the state at this time, such as 2026-12-01T10:00:00Z
-    #[arg(long, value_name = "TIME")]
-    pub(crate) time: Option<Timestamp>,
+    /// With --schedule: restore the state at this time, such as "1h ago", "2030-01-31 10:15" (local time)
+    /// or 2030-01-31T09:15:00Z
+    #[arg(long, value_parser = time::parse, value_name = "TIME")]
+    pub(crate) time: Option<Time>,
     /// With --schedule: use only the backups of the store whose id starts with this text
     #[arg(long, value_name = "ID")]
     pub(crate) store: Option<String>,

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use annulus_command::input;
 use annulus_command::output::Format;
+use annulus_command::time::{self, Time};
 use annulus_types::keyspace::Name;
 use clap::{Args, Subcommand};
-use k8s_openapi::jiff::Timestamp;
 
 const HELP: &str = "\
 Runs `annulus backup get` or `scan` in a temporary pod, with the same output and exit codes. The store does not have to exist.
@@ -57,9 +57,10 @@ pub(crate) struct ReadOptions {
     /// Use the only schedule of this StorageCluster, which may have been deleted
     #[arg(long, value_name = "CLUSTER", conflicts_with = "schedule")]
     pub(crate) cluster: Option<String>,
-    /// Read the last state at or before this time, such as 2026-12-01T10:00:00Z
-    #[arg(long, value_name = "TIME")]
-    pub(crate) time: Option<Timestamp>,
+    /// Read the last state at or before this time, such as "1h ago", "2030-01-31 10:15" (local time)
+    /// or 2030-01-31T09:15:00Z
+    #[arg(long, value_parser = time::parse, value_name = "TIME")]
+    pub(crate) time: Option<Time>,
     /// Use only the backups of the store whose id starts with this text
     #[arg(long, value_name = "ID")]
     pub(crate) store: Option<String>,

@@ -1,4 +1,4 @@
-//! The last backup of a store and the problems of its schedules, for `kube status`.
+//! The last backup of a store, its last archived point and the problems of its schedules, for `kube status`.
 
 use annulus_crds::backup::phases;
 use annulus_crds::{StorageBackup, StorageBackupSchedule};
@@ -16,6 +16,9 @@ use crate::operator::ago;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Overview {
     last_backup: Option<LastBackup>,
+    /// Time of the newest point of this store that a continuous schedule has archived. It can be a minute behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_point: Option<String>,
     /// One sentence for each schedule that archives, or has a problem.
     schedules: Vec<String>,
 }
@@ -58,23 +61,29 @@ impl Overview {
                 _ => Some(format!("schedule {name}: {}", message.replace('\n', " "))),
             }
         };
-        Self { last_backup, schedules: schedules.iter().filter_map(describe).collect() }
+        let periods = schedules.iter().flat_map(|it| it["status"]["periods"].as_array().into_iter().flatten());
+        let own = periods.filter(|period| Some(text(period, "/store")) == store_id);
+        let last_point =
+            own.map(|period| text(period, "/to")).max_by_key(|time| time.parse::<Timestamp>().ok()).map(str::to_owned);
+        Self { last_backup, last_point, schedules: schedules.iter().filter_map(describe).collect() }
     }
 
     pub(crate) fn lines(&self, now: Timestamp) -> Vec<String> {
-        let last = self.last_backup.as_ref().map_or_else(
-            || "none".to_owned(),
-            |LastBackup { name, time, is_of_earlier_store }| {
-                let text =
-                    format!("{name}, as of {time}{}", time.parse().map(|time| ago(time, now)).unwrap_or_default());
-                if *is_of_earlier_store {
-                    format!("none of this store; an earlier store of this name has {text}")
-                } else {
-                    text
-                }
-            },
-        );
-        [format!("last backup: {last}")].into_iter().chain(self.schedules.iter().cloned()).collect()
+        let as_of = |time: &str| format!("as of {time}{}", time.parse().map(|time| ago(time, now)).unwrap_or_default());
+        let backup = match (&self.last_backup, &self.last_point) {
+            (Some(LastBackup { name, time, is_of_earlier_store: false }), _) => {
+                Some(format!("{name}, {}", as_of(time)))
+            }
+            // An archive has its own full backups, which are not resources.
+            (_, Some(_)) => None,
+            (Some(LastBackup { name, time, .. }), None) => {
+                Some(format!("none of this store; an earlier store of this name has {name}, {}", as_of(time)))
+            }
+            (None, None) => Some("none known to the operator".to_owned()),
+        };
+        let backup = backup.map(|backup| format!("last backup: {backup}"));
+        let point = self.last_point.as_deref().map(|time| format!("last archived point: {}", as_of(time)));
+        backup.into_iter().chain(point).chain(self.schedules.iter().cloned()).collect()
     }
 }
 
@@ -98,7 +107,21 @@ mod tests {
             Overview::new(&backups, &[schedule], Some("1")).lines(now),
             ["last backup: new, as of 2026-01-02T00:00:00Z (30 h ago)", "schedule nightly: the last backup failed"]
         );
-        assert_eq!(Overview::new(&[], &[], None).lines(now), ["last backup: none"]);
+        assert_eq!(Overview::new(&[], &[], None).lines(now), ["last backup: none known to the operator"]);
         assert!(Overview::new(&backups, &[], Some("2")).lines(now)[0].contains("none of this store"));
+    }
+
+    #[test]
+    fn an_archive_counts_as_a_backup_of_its_own_store() {
+        let period = |store: &str, to: &str| json!({"store": store, "from": "2026-01-01T00:00:00Z", "to": to});
+        let periods = [
+            period("1", "2026-01-02T00:00:00.000Z"),
+            period("1", "2026-01-02T05:00:00Z"),
+            period("2", "2026-01-03T00:00:00Z"),
+        ];
+        let schedules = [json!({"metadata": {"name": "nightly"}, "status": {"periods": periods}})];
+        let lines = |store| Overview::new(&[], &schedules, Some(store)).lines("2026-01-03T06:00:00Z".parse().unwrap());
+        assert_eq!(lines("1"), ["last archived point: as of 2026-01-02T05:00:00Z (25 h ago)"]);
+        assert_eq!(lines("3"), ["last backup: none known to the operator"]);
     }
 }

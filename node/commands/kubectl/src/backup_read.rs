@@ -56,6 +56,9 @@ pub(crate) async fn run(server: &Server, outer: &Backup, command: &ReadCommand) 
     if matches!(command, ReadCommand::Scan { prefix: None, .. }) {
         reject_store_named_scan(server).await?;
     }
+    if let Some(time) = &options.time {
+        time.report();
+    }
     let source = source(server, options).await?;
     let manifest = backup_pod::manifest(&source, &store(server, &source, options).await?, options.timeout);
     let listen = |kind| signal(kind).map_err(|error| Failure::system("signal handlers can't be installed", &error));
@@ -166,7 +169,7 @@ fn arguments(command: &ReadCommand, options: &ReadOptions, source: &Value) -> Ve
     flags.extend([
         key_file,
         options.backup.as_ref().map(|_| format!("--name={}", text(source, "/status/backupName"))),
-        options.time.map(|time| format!("--time={time}")),
+        options.time.as_ref().map(|time| format!("--time={time}")),
         options.store.as_ref().map(|store| format!("--store={store}")),
         options.keyspace.as_ref().map(|keyspace| format!("--keyspace={keyspace}")),
         (options.output == Format::Json).then(|| "--output=json".to_owned()),

@@ -6,6 +6,7 @@
 //!  the members ────────┴────────▶ MemberCheck   is the member ready, and how full is its disk?
 //!  the members ─────────────────▶ Findings      is their data damaged?
 //!  the members ─────────────────▶ Fault         is a member slow, or a link down?
+//!  one ready member ────────────▶ Health        what does the store report about itself?
 //!  one ready member ────────────▶ its ring      does every partition have a leader?
 //!  StorageAccess resources ─────▶ Rejected      which of them grant nothing?
 //! ```
@@ -15,6 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use annulus_api::health::Health;
 use annulus_api::route::Route;
 use annulus_client::check::Integrity;
 use annulus_client::{Fault, Ring};
@@ -23,6 +25,7 @@ use annulus_command::integrity::{Findings, Presence, Report};
 use annulus_crds::labels;
 use annulus_crds::storage_cluster::MemberStatus;
 use futures_util::stream::{self, StreamExt};
+use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -36,6 +39,7 @@ use crate::cluster::{Cluster, Disk};
 use crate::connect::{ApiError, Server, with_timeout};
 use crate::members::{ADMIN_PORT, CLIENT_PORT, Members, SHORT_TIMEOUT};
 use crate::operator::{self, Operator};
+use crate::port_error::Error;
 use crate::ports::Request;
 
 /// Maximum number of concurrent requests to members.
@@ -43,6 +47,8 @@ const CONCURRENCY: usize = 32;
 /// Time for which a member that is not ready is polled.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_POLL: Duration = Duration::from_millis(200);
+/// Number of members that are asked for the health, one after the other.
+const MAX_ASKED: usize = 3;
 const MAX_PODS: u32 = 1000;
 
 /// Results of all checks.
@@ -59,6 +65,8 @@ pub(crate) struct Checks {
     #[serde(skip)]
     pub(crate) blocked_writes: Option<String>,
     pub(crate) faults: Vec<Fault>,
+    /// `None` if no member has reported it.
+    pub(crate) health: Option<Health>,
     pub(crate) rejected_accesses: Vec<Rejected>,
     #[serde(serialize_with = "serialize_findings")]
     pub(crate) integrity: Findings,
@@ -121,7 +129,12 @@ impl Checks {
         let integrity = findings.recent(now.as_second());
         let rejected_accesses = accesses.rejected();
         unchecked.extend(missing.into_iter().chain(accesses.unsearched));
+        let health = health(&store, &integrity).await.unwrap_or_else(|error| {
+            unchecked.push(format!("the store's health: {error}"));
+            None
+        });
         let mut checks = Self {
+            health,
             operator,
             members,
             faults,
@@ -297,6 +310,25 @@ fn unready_reason(pod: &Pod) -> Option<String> {
     });
     let phase = status.phase.unwrap_or_default();
     Some(format!("its pod is not ready ({})", waiting.unwrap_or(phase)))
+}
+
+/// Asks ready members first, because one that is cut off has a wrong picture. During an upgrade, only some report the health.
+async fn health(store: &Members<'_>, reports: &Findings) -> Result<Option<Health>, Error> {
+    let mut members = Vec::from_iter(reports.0.iter().filter(|report| report.responds()));
+    members.sort_by_key(|member| member.presence != Presence::Ready);
+    let mut health = Ok(None);
+    for member in members.into_iter().take(MAX_ASKED) {
+        let request = Request::get(&member.name, ADMIN_PORT, Route::StoreHealth.path());
+        // An older release lacks the route.
+        health = store.send(request, 2 * SHORT_TIMEOUT).await.and_then(|response| match response.status {
+            StatusCode::NOT_FOUND => Ok(None),
+            _ => response.json().map(Some),
+        });
+        if matches!(health, Ok(Some(_))) {
+            break;
+        }
+    }
+    health
 }
 
 /// Fetches the ring from a ready member.

@@ -1,5 +1,6 @@
-//! `kube top`, `usage`, `slow`, `audit` and `locks`: reads a report from any member.
+//! Runs `kube locks` and the commands of `annulus_insight` against any member.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use annulus_api::problem::Kind;
@@ -8,8 +9,8 @@ use annulus_client::lock::Page;
 use annulus_command::exit::Failure;
 use annulus_command::locks::Locks;
 use annulus_command::troubleshooting;
-use annulus_insight::{Command, Source, parameter, unsupported};
-use http::StatusCode;
+use annulus_insight::{Command, Source, keyspace_locks, outcome_unknown, parameter, unsupported};
+use http::{Method, StatusCode};
 
 use crate::args::ClusterOption;
 use crate::cluster::Cluster;
@@ -24,18 +25,29 @@ struct Pods<'a> {
     cluster: &'a Cluster,
     members: Members<'a>,
     port: u16,
+    /// The first member that has responded.
+    responsive: OnceLock<String>,
+}
+
+impl<'a> Pods<'a> {
+    fn new(server: &'a Server, cluster: &'a Cluster, port: u16) -> Self {
+        Self { cluster, members: Members::of(server, cluster), port, responsive: OnceLock::new() }
+    }
 }
 
 /// Runs one of the commands.
 pub(crate) async fn run(server: &Server, command: &Command<ClusterOption>) -> Result<(), Failure> {
     let cluster = server.cluster(command.selection().cluster.as_deref()).await?;
-    command.run(&Pods { cluster: &cluster, members: Members::of(server, &cluster), port: ADMIN_PORT }).await
+    command.run(&Pods::new(server, &cluster, ADMIN_PORT)).await
 }
 
 /// Lists locks.
 pub(crate) async fn locks(server: &Server, arguments: &Locks<ClusterOption>) -> Result<(), Failure> {
     let cluster = server.cluster(arguments.store.cluster.as_deref()).await?;
-    let pods = Pods { cluster: &cluster, members: Members::of(server, &cluster), port: CLIENT_PORT };
+    if let Some(keyspace) = &arguments.keyspace {
+        return keyspace_locks(&Pods::new(server, &cluster, ADMIN_PORT), keyspace, arguments).await;
+    }
+    let pods = Pods::new(server, &cluster, CLIENT_PORT);
     let first = format!("{}?limit=1000&prefix={}", Route::Locks.path(), parameter(&arguments.prefix()));
     let mut next = Some(first.clone());
     let read = async || {
@@ -56,7 +68,10 @@ impl Source for Pods<'_> {
             let unavailable =
                 |reason| Failure::Unavailable(format!("{name}: {reason}")).see(troubleshooting::FIRST_STEPS);
             last = match self.members.send(Request::get(name, self.port, path), needs + SHORT_TIMEOUT).await {
-                Ok(response) if response.status.is_success() => return Ok(response.body.into()),
+                Ok(response) if response.status.is_success() => {
+                    self.responsive.get_or_init(|| name.to_owned());
+                    return Ok(response.body.into());
+                }
                 Ok(response) => match response.problem() {
                     Some(problem) if problem.ends_with(Kind::UnknownPath.slug()) => unsupported(),
                     Some(_)
@@ -71,5 +86,24 @@ impl Source for Pods<'_> {
             };
         }
         Err(last)
+    }
+
+    /// Uses the member that has shown the watch or the lease, because a second one can't be tried.
+    async fn delete(&self, path: &str, needs: Duration) -> Result<Vec<u8>, Failure> {
+        let name = self.responsive.get().ok_or_else(|| Failure::Unavailable("no member has responded".to_owned()))?;
+        let request = Request { method: Method::DELETE, ..Request::get(name, self.port, path) };
+        let response = self.members.send(request, needs + SHORT_TIMEOUT).await.map_err(|error| match error {
+            Error::Forbidden { .. } => Failure::Refused(error.to_string()),
+            Error::Failed(reason) => outcome_unknown(&format!("{name}: {reason}")),
+        })?;
+        let reason = format!("{name}: {}", response.reason());
+        match response.status {
+            status if status.is_success() => Ok(response.body.into()),
+            StatusCode::TOO_MANY_REQUESTS => Err(Failure::Unavailable(reason)),
+            // The proxy of the API server also sends this status after it has forwarded a request.
+            StatusCode::SERVICE_UNAVAILABLE if response.problem().is_some() => Err(Failure::Unavailable(reason)),
+            status if status.is_client_error() => Err(Failure::Refused(response.reason())),
+            _ => Err(outcome_unknown(&reason)),
+        }
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! The proxy is the second choice, because a NetworkPolicy can block it. It never gets a token: it does not verify the pod's certificate.
 
+use annulus_api::agent;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::header::{AUTHORIZATION, HOST};
@@ -73,6 +74,7 @@ impl<'a> Request<'a> {
             tunnel.0.take_stream(self.port).zip(tunnel.0.take_error(self.port)).expect("this port is forwarded");
         let request = http::Request::builder().method(&self.method).uri(self.path);
         let mut request = request.header(HOST, self.pod).body(Full::new(self.body.clone())).map_err(Error::failed)?;
+        agent::add_to(request.headers_mut());
         let exchanged = async {
             let Some(credentials) = credentials else { return exchange(stream, request).await };
             let stream = credentials.connector.connect(self.pod, stream).await.map_err(handshake_failure)?;
@@ -90,8 +92,9 @@ impl<'a> Request<'a> {
     async fn through_proxy(&self, server: &Server) -> Result<Response, Error> {
         let Self { pod, port, method, path, body } = self;
         let uri = format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy{path}", server.namespace);
-        let request =
+        let mut request =
             http::Request::builder().method(method).uri(uri).body(body.clone().into()).map_err(Error::failed)?;
+        agent::add_to(request.headers_mut());
         Response::read(server.client.send(request).await.map_err(Error::failed)?).await
     }
 }

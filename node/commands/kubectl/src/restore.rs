@@ -23,7 +23,8 @@ pub(crate) async fn run(server: &Server, arguments: &Restore) -> Result<(), Fail
         let schedule =
             require::<StorageBackupSchedule>(server, arguments.schedule.as_deref().unwrap_or_default()).await?;
         let mut restore = json!({"source": schedule["spec"]["destination"]});
-        if let Some(time) = arguments.time {
+        if let Some(time) = &arguments.time {
+            time.report();
             restore["time"] = json!(time.to_string());
         }
         if let Some(store) = &arguments.store {

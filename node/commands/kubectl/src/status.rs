@@ -9,7 +9,7 @@ use annulus_command::exit::Failure;
 use annulus_command::live::Live;
 use annulus_command::output::{self, Format};
 use annulus_command::stdout;
-use annulus_command::{eprintln, faults, troubleshooting};
+use annulus_command::{eprintln, faults, health, troubleshooting};
 use annulus_crds::StorageClusterStatus;
 use annulus_crds::storage_cluster::{MemberStatus, PlanStatus};
 use indicatif::BinaryBytes;
@@ -103,7 +103,7 @@ fn content(view: &View) -> Value {
     content
 }
 
-/// Removes `lastChecked` and the times of faults, and rounds disk usage to a percentage, because they change constantly.
+/// Removes `lastChecked` and the figures of faults and findings, and rounds disk usage to a percentage, because they change constantly.
 fn ignore_steady_changes(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(ignore_steady_changes),
@@ -113,6 +113,9 @@ fn ignore_steady_changes(value: &mut Value) {
                 let has_ended = fields.remove("probation_ms").is_some();
                 fields.retain(|name, _| name != "took_ms" && name != "message");
                 fields.insert("ended".to_owned(), has_ended.into());
+            }
+            if fields.contains_key("severity") || fields.contains_key("verdict") {
+                fields.retain(|name, _| name != "message" && name != "summary");
             }
             if let Some(used) = fields.get("usedBytes").and_then(Value::as_u64) {
                 let total_bytes = fields.get("totalBytes").and_then(Value::as_u64).unwrap_or_default();
@@ -188,17 +191,17 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
         return lines;
     };
     let mut lines = corrections(cluster, checks);
-    let title = if lines.is_empty() { &name } else { "status" };
     let phase = if status.phase.is_empty() { "Unknown" } else { &status.phase };
     let ready = ready_of(status.ready_replicas.into(), status.replicas.into(), cluster.replicas);
-    lines.push(format!("{title}: {phase}, {ready}"));
+    // The corrections have a newer count.
+    lines.push(if lines.is_empty() { format!("{name}: {phase}, {ready}") } else { format!("status: {phase}") });
     lines.extend(role::lines(status, checks.now));
     lines.push(ring(status));
     if let Some(image) = &status.image {
         lines.push(format!("image: {image}"));
     }
     lines.extend(integrity::last_check(cluster, &checks.integrity));
-    lines.extend(status.security.iter().flat_map(security::settings));
+    lines.extend(security::settings(status));
     lines.extend(checks.backups.iter().flat_map(|backups| backups.lines(checks.now)));
     match checks.operator {
         Operator::Stopped { .. } => lines.push("next: unknown, because no operator is working".to_owned()),
@@ -207,10 +210,19 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     if !cluster.drain.is_empty() {
         lines.push(format!("draining or drained: {}", cluster.drain.iter().cloned().collect::<Vec<_>>().join(", ")));
     }
-    let mut notes = notes(cluster, status);
-    notes.extend(faults::lines(&checks.faults));
-    notes.extend(integrity::notes(cluster, &checks.integrity));
-    notes.extend(status.security.iter().flat_map(|status| security::warnings(status, &checks.rejected_accesses)));
+    let damage = integrity::notes(cluster, &checks.integrity);
+    let of_resource = notes(cluster, status, checks);
+    let mut notes = match &checks.health {
+        // The store does not know of pods that have not joined, so its summary could contradict the conditions.
+        Some(health) => {
+            let summary = health::summary(health).filter(|_| of_resource.is_empty());
+            summary.into_iter().chain(health::lines(health, !damage.is_empty())).collect()
+        }
+        None => faults::lines(&checks.faults),
+    };
+    notes.extend(of_resource);
+    notes.extend(damage);
+    notes.extend(security::warnings(status, &checks.rejected_accesses));
     if !notes.is_empty() {
         lines.push(String::new());
         lines.extend(notes);
@@ -323,7 +335,7 @@ pub(crate) fn next(plan: Option<&PlanStatus>) -> Vec<String> {
 }
 
 /// Lists everything that needs attention.
-fn notes(cluster: &Cluster, status: &StorageClusterStatus) -> Vec<String> {
+fn notes(cluster: &Cluster, status: &StorageClusterStatus, checks: &Checks) -> Vec<String> {
     let mut notes = Vec::new();
     if cluster.deleting {
         notes.push("the store is being deleted".to_owned());
@@ -334,7 +346,16 @@ fn notes(cluster: &Cluster, status: &StorageClusterStatus) -> Vec<String> {
     if status.observed_generation < cluster.generation {
         notes.push("the operator has not checked the newest spec yet; this status describes an older one".to_owned());
     }
-    notes.extend(status.conditions.iter().filter_map(describe_problem));
+    // The store's own findings are newer than the conditions that repeat them.
+    let is_repeated = |condition: &Condition| match &*condition.type_ {
+        "Healthy" => checks.health.is_some(),
+        "Degraded" => {
+            status.members.iter().flat_map(|it| &it.faults).any(|it| it.reason == condition.reason)
+                && checks.health.is_some()
+        }
+        _ => false,
+    };
+    notes.extend(status.conditions.iter().filter(|it| !is_repeated(it)).filter_map(describe_problem));
     if cluster.missing_sidecars > 0 {
         let elsewhere = format!(".{} --namespace NAMESPACE", cluster.namespace);
         notes.push(format!(
@@ -354,6 +375,7 @@ fn describe_problem(condition: &Condition) -> Option<String> {
         ("Available", "False") => "not available",
         ("Available", "Unknown") => "availability unknown",
         ("Degraded", "True") => "degraded",
+        ("Healthy", "False") => "the store has reported",
         ("QuorumAtRisk", "True") if condition.reason == "QuorumLost" => "quorum lost",
         ("QuorumAtRisk", "True") => "quorum at risk",
         ("DiskPressure", "True") => "a disk is nearly full",

@@ -86,7 +86,7 @@ pub enum Access {
 #[command(
     after_help = "Each document replaces the rule of the same name. Documents of other kinds are skipped. `keys` and \
                         `locks` are prefixes without wildcards, and \"\" means all. `keyspace` is the exact name of \
-                        the subjects' only keyspace, and can have `keys`. Example:\n\n  \
+                        the subjects' only keyspace, or \"*\" for all keyspaces. It can have `keys`. Example:\n\n  \
                         spec:\n    subjects: [{user: alice}]\n    allow:\n      - {keys: orders/, can: [read, write]}\n      \
                         - {locks: orders-, can: [hold, inspect]}\n      - {keyspace: orders, can: [read, write]}\n    \
                         limits:\n      requestsPerSecond: 500\n      quotas: [{keys: orders/, maxBytes: 1GiB, maxKeys: 100000}]"

@@ -108,7 +108,7 @@ impl Editor {
                         && (next.passwords.is_some() || next.prefix_rules.is_some()) =>
                 {
                     return Err(needs_release(
-                        "passwords, and rules for prefixes of keyspaces or for all certificates,",
+                        "passwords, and rules for prefixes of keyspaces, all keyspaces or all certificates,",
                     ));
                 }
                 Err(Error::Refused(problem))

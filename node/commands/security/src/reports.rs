@@ -52,11 +52,11 @@ impl Reports {
         (newest.policy_version > 0 || newest.certificate.is_some()).then(|| settings_text(newest.clients, newest.tls))
     }
 
-    /// Names the members whose certificates have a problem, or whose policy is older than `version` or than that of another member.
-    pub fn warnings(&self, version: u64, now_s: i64) -> Vec<String> {
+    /// Names the members whose policy is older than `version` or than that of another member.
+    pub fn policy_warnings(&self, version: u64) -> Vec<String> {
         let version = self.newest().map_or(version, |newest| newest.policy_version.max(version));
         let mut warnings = Vec::new();
-        for (name, MemberSecurity { policy_version, problem, expires_at, clients, tls, .. }) in self.known() {
+        for (name, MemberSecurity { policy_version, clients, tls, .. }) in self.known() {
             if version == 0 && self.newest().is_some_and(|weakest| (weakest.clients, weakest.tls) != (*clients, *tls)) {
                 warnings.push(format!(
                     "{name} was started with stricter settings than other members. Remove its --clients, --tls-clients and \
@@ -68,6 +68,14 @@ impl Reports {
                     "{name} uses version {policy_version} of the policy instead of {version}. Check its connection to the other members."
                 ));
             }
+        }
+        warnings
+    }
+
+    /// Returns [`Self::policy_warnings`], and names the members whose certificates have a problem.
+    pub fn warnings(&self, version: u64, now_s: i64) -> Vec<String> {
+        let mut warnings = self.policy_warnings(version);
+        for (name, MemberSecurity { problem, expires_at, .. }) in self.known() {
             if let Some(problem) = problem {
                 warnings.push(format!("{name} has a certificate problem: {problem}"));
             } else if let Some(expiry) = expires_at.filter(|at| *at < now_s + EXPIRY_WARNING_S).map(output::date) {
@@ -76,6 +84,13 @@ impl Reports {
                 ));
             }
         }
+        warnings.extend(self.failed_handshakes());
+        warnings
+    }
+
+    /// Names the members with which this command can't use TLS.
+    pub fn failed_handshakes(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
         for (name, result) in &self.0 {
             if let Err(error @ Error::Unavailable { reason, .. }) = result
                 && error.is_tls_failure()

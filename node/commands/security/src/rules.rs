@@ -18,7 +18,7 @@ pub struct Parts {
     /// Rights on keys, locks and the store.
     pub grants: Option<Rule>,
     pub keyspace: Option<KeyspaceRule>,
-    /// Rights on parts of a keyspace.
+    /// Rights on parts of a keyspace, or on all keyspaces.
     pub prefixes: Option<PrefixRule>,
     pub limits: Option<LimitRule>,
 }
@@ -86,14 +86,15 @@ impl Parts {
 
     pub(crate) fn allows_keyspace(&self, can: Can, keyspace: &str, key: &[u8]) -> bool {
         self.keyspace.as_ref().is_some_and(|rule| rule.keyspace == keyspace && rule.can.contains(&can))
-            || self
-                .prefixes
-                .as_ref()
-                .is_some_and(|it| it.keyspace == keyspace && Rights::of(&it.allow).allows(can, key))
+            || self.prefixes.as_ref().is_some_and(|it| {
+                (it.keyspace == keyspace || it.is_for_all_keyspaces()) && Rights::of(&it.allow).allows(can, key)
+            })
     }
 
+    /// Returns the subjects' own keyspace.
     pub(crate) fn keyspace_name(&self) -> Option<&String> {
-        self.keyspace.as_ref().map(|rule| &rule.keyspace).or(self.prefixes.as_ref().map(|rule| &rule.keyspace))
+        let prefixes = self.prefixes.as_ref().filter(|rule| !rule.is_for_all_keyspaces());
+        self.keyspace.as_ref().map(|rule| &rule.keyspace).or(prefixes.map(|rule| &rule.keyspace))
     }
 
     /// Returns the `spec` of the rule's document.

@@ -2,6 +2,7 @@
 
 import { field } from './bytes.js';
 import { h } from './dom.js';
+import { count } from './format.js';
 import { json } from './http.js';
 import { Poll } from './live.js';
 import { Pager, badge, card, clientView, empty, loaded, missingNotice, name, prose, table, timeView } from './parts.js';
@@ -10,13 +11,14 @@ import { Pager, badge, card, clientView, empty, loaded, missingNotice, name, pro
 /** @import { Bytes } from './bytes.js' */
 
 const INTERVAL_MS = 5000;
-const PAGE_ROWS = 8;
+const [LOADED_EVENTS, PAGE_ROWS] = [100, 8];
 /** @type {Record<string, string | undefined>} */
 const ACTIONS = {
   put: 'Put',
   delete: 'Deleted',
   delete_prefix: 'Deleted by prefix',
   delete_range: 'Deleted range',
+  revoke: 'Deleted with its lease',
   touch: 'Changed TTL',
   increment: 'Incremented',
   update: 'Put',
@@ -30,17 +32,17 @@ export class AuditLog {
     this.key = query.key;
     this.command = `annulus access audit PREFIX${query.keyspace ? ` --keyspace ${query.keyspace}` : ''}`;
     /** @type {Poll<Audit>} */
-    this.poll = new Poll(signal, INTERVAL_MS, () => json('v1/audit', { query, signal }));
+    this.poll = new Poll(signal, INTERVAL_MS, () => json('v1/audit', { query: { ...query, limit: String(LOADED_EVENTS + 1) }, signal }));
   }
 
   /** @param {(key: Bytes) => string} linkOf */
   view(linkOf) {
     const content = loaded(this.poll, 'This token may not see who changed these keys.', (audit) => {
       const hasOtherKeys = audit.events.some((event) => field(event, 'key') !== this.key || event.action === 'delete_range');
-      const list = this.#pager.view(audit.events, (page) =>
+      const list = this.#pager.view(audit.events.slice(0, LOADED_EVENTS), (page) =>
         table('Audit log', page, (event) => ({ key: `${event.time} ${event.member} ${field(event, 'key')}` }), [
-          { title: 'Time', class: 'tight', cell: ({ time }) => timeView(time) },
-          { title: 'Change', class: 'tight', cell: actionCell },
+          { title: 'Time', class: 'tight', cell: (event) => [timeView(event.time), h('div.narrow', actionCell(event))] },
+          { title: 'Change', class: 'tight wide', cell: actionCell },
           hasOtherKeys && { title: 'Key', cell: (event) => keyCell(event, linkOf) },
           { title: 'Client', cell: ({ client }) => clientView(client) },
         ]),
@@ -49,7 +51,8 @@ export class AuditLog {
         ? 'The audit log has no changes here.'
         : `Changes here are not recorded. An administrator starts that with \`${this.command}\`.`;
       const since = audit.kept_since && h('p.note', 'The list may lack changes before ', timeView(audit.kept_since), '.');
-      return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none)), since];
+      const cut = audit.events.length > LOADED_EVENTS && h('p.note', `Only the latest ${count(LOADED_EVENTS)} changes are listed.`);
+      return [missingNotice(audit), audit.events.length > 0 ? list : empty(prose(none)), cut, since];
     });
     return card(this.key === undefined ? 'Who changed these keys' : 'Who changed this key', undefined, content);
   }
@@ -58,7 +61,7 @@ export class AuditLog {
 /** @param {AuditEvent} event */
 function actionCell({ action, outcome }) {
   return [
-    badge(action.startsWith('delete') ? 'bad' : 'plain', ACTIONS[action] ?? action),
+    badge(action.startsWith('delete') || action === 'revoke' ? 'bad' : 'plain', ACTIONS[action] ?? action),
     outcome !== 'applied' && h('small', 'outcome unknown'),
   ];
 }

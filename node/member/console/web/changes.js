@@ -24,6 +24,7 @@ export class Changes {
   #state = 'Connecting';
   /** @type {Failure | undefined} */
   #error;
+  #isCut = false;
 
   /**
    * @param {Source} source @param {Bytes} prefix @param {AbortSignal} signal
@@ -73,6 +74,7 @@ export class Changes {
     const earlier = this.#latest.get(change.key)?.count ?? 0;
     this.#latest.delete(change.key);
     this.#latest.set(change.key, { ...change, time, count: earlier + 1 });
+    this.#isCut ||= this.#latest.size > SHOWN_KEYS;
     for (const key of [...this.#latest.keys()].slice(0, -SHOWN_KEYS)) this.#latest.delete(key);
   }
 
@@ -92,6 +94,7 @@ export class Changes {
       h('span', { title }, badge(this.#state === 'Live' ? 'good' : 'plain', isLive() ? this.#state : 'Paused')),
       this.#error && this.#error.status !== 0 && notice('warn', prose(this.#error.message)),
       rows.length > 0 ? list : empty('Changes appear here while this page is open.'),
+      this.#isCut && h('p.note', `Only the last ${SHOWN_KEYS} changed keys are listed.`),
     );
   }
 }

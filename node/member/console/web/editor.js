@@ -7,11 +7,14 @@
 // - A write has the condition that the key still has the version that the user has seen.
 // - Only the user repeats a write. After an unknown outcome, no later message claims that nothing was changed.
 
+import { fromText } from './bytes.js';
+import { differenceView } from './difference.js';
 import { ENCODINGS, decode, draftOf, encode, parseTtl } from './draft.js';
-import { h, redraw } from './dom.js';
+import { h, memo, redraw } from './dom.js';
+import { plainText } from './escapes.js';
 import { count, duration, plural } from './format.js';
 import { asFailure } from './live.js';
-import { LITERAL, button, choice, facts, name, notice, prose } from './parts.js';
+import { LITERAL, button, choice, facts, focus, name, notice, prose } from './parts.js';
 import { announce } from './toast.js';
 import { ValueView } from './value.js';
 
@@ -22,6 +25,7 @@ import { ValueView } from './value.js';
 /** @typedef {{level: 'warn' | 'bad', text: string}} Message */
 
 const UNKNOWN = 'The outcome is unknown: the change may or may not have been applied. Close this dialog, and check the key.';
+const PREVIEWS = /** @type {const} */ (['Difference', 'New value']);
 const HINTS = {
   Text: 'Saved as UTF-8.',
   Escaped: 'Escapes: `\\\\` `\\r` `\\t` `\\xff` `\\u{202e}`',
@@ -41,6 +45,18 @@ export class Editor {
   #hadUnknownOutcome = false;
   #ttl = '';
   #preview = new ValueView();
+  #difference = memo(differenceView);
+  /** @type {typeof PREVIEWS[number]} */
+  #shown = 'Difference';
+  /** Present if the user enters the name of the key. @type {{text: string, open: (key: Bytes) => void} | undefined} */
+  #naming;
+
+  /** @param {Source} source @param {Bytes} prefix @param {() => void} refresh @param {(key: Bytes) => void} open Gets the saved key. */
+  static forNewKey(source, prefix, refresh, open) {
+    const editor = new Editor(source, prefix, undefined, 'put', refresh);
+    editor.#naming = { text: plainText(prefix) ?? '', open };
+    return editor;
+  }
 
   /**
    * @param {Source} source @param {Bytes} key @param {Entry | undefined} base The state that the user has seen.
@@ -63,7 +79,7 @@ export class Editor {
     const title = this.isDelete
       ? 'Delete this key?'
       : this.#step === 'edit'
-        ? `${this.base ? 'Edit' : 'Create'} the key`
+        ? `${this.base ? 'Edit the' : this.#naming ? 'Create a' : 'Create the'} key`
         : 'Save this value?';
     const properties = {
       'aria-labelledby': 'editor-title',
@@ -72,10 +88,11 @@ export class Editor {
       onclose: () => (this.isOpen = false),
     };
     const message = this.#message && notice(this.#message.level, prose(this.#message.text));
+    const subject = !(this.#naming && this.#step === 'edit') && h('div.subject', name(this.#write.key, Infinity));
     return h(
       'dialog',
       properties,
-      h('header', h('h2', { id: 'editor-title' }, title), h('div.subject', name(this.#write.key, Infinity))),
+      h('header', h('h2', { id: 'editor-title' }, title), subject),
       h('div', { role: 'alert' }, message),
       this.#step === 'edit' ? this.#form() : this.#step === 'conflict' ? this.#conflict(current) : this.#confirmation(),
     );
@@ -98,7 +115,9 @@ export class Editor {
       event.preventDefault();
       this.#attempt(() => {
         const expiry = this.expiry === 'set' ? parseTtl(this.#ttl) : this.expiry;
-        this.#write = { ...this.#write, value: decode(this.draft), expiry };
+        const key = this.#naming ? fromText(this.#naming.text) : this.#write.key;
+        if (key === '') throw new SyntaxError('Enter the name of the key.');
+        this.#write = { ...this.#write, key, value: decode(this.draft), expiry };
         this.#step = 'confirm';
       });
     };
@@ -108,11 +127,12 @@ export class Editor {
     const mounted = (/** @type {HTMLTextAreaElement} */ area) => {
       area.value = text;
       area.setSelectionRange(0, 0);
-      area.focus();
+      if (!this.#naming) area.focus();
     };
     return h(
       'form',
       { onsubmit },
+      this.#nameField(),
       h('div.tools', choice('Encoding', ENCODINGS, encoding, recode), h('span.muted', prose(HINTS[encoding]))),
       h('textarea', { ...field, mounted }),
       this.#expiryField(),
@@ -122,6 +142,17 @@ export class Editor {
         h('button.primary', 'Review'),
       ),
     );
+  }
+
+  #nameField() {
+    const naming = this.#naming;
+    if (!naming) return undefined;
+    const oninput = (/** @type {{target: HTMLInputElement}} */ event) => (naming.text = event.target.value);
+    const mounted = (/** @type {HTMLInputElement} */ input) => {
+      input.value = naming.text;
+      input.focus();
+    };
+    return h('div.field', h('span.strong', 'Key'), h('input', { 'aria-label': 'Key', dir: 'ltr', oninput, mounted, ...LITERAL }));
   }
 
   #expiryField() {
@@ -159,7 +190,7 @@ export class Editor {
         ['Size', `${plural((value ?? base?.value ?? '').length, 'byte')}${sizes}`],
         !this.isDelete && ['Expiry', expiry === 'keep' ? kept : expiry === 'none' ? never : `In ${duration(expiry)}`],
       ]),
-      this.#preview.view(value ?? base?.value ?? ''),
+      this.#changeView(),
       h(
         'footer',
         !this.isDelete && h('button', { type: 'button', disabled: isSending, onclick: back }, 'Back'),
@@ -171,6 +202,18 @@ export class Editor {
         h('button', save, isSending ? 'Sending…' : this.isDelete ? 'Delete' : 'Save'),
       ),
     );
+  }
+
+  #changeView() {
+    const [old, { value }] = [this.base?.value, this.#write];
+    if (old === undefined || value === undefined) return this.#preview.view(value ?? old ?? '');
+    return [
+      h(
+        'div.tools',
+        choice('Preview', PREVIEWS, this.#shown, (shown) => (this.#shown = shown)),
+      ),
+      this.#shown === 'Difference' ? this.#difference(old, value) : this.#preview.view(value),
+    ];
   }
 
   /** Offers to continue from the current state, after showing it. @param {Entry | undefined} current */
@@ -205,6 +248,9 @@ export class Editor {
     if (result === 'applied') {
       this.#dialog?.close();
       announce('good', this.isDelete ? 'The key was deleted.' : 'The value was saved.');
+      if (this.#dialog?.isConnected) this.#naming?.open(this.#write.key);
+    } else if (result === 'conflict' && this.#naming) {
+      [this.#step, this.#message] = ['edit', { level: 'warn', text: `A key with this name exists. Choose another name. ${effect}` }];
     } else if (result === 'conflict') {
       this.#message = { level: 'warn', text: `The key has changed since you opened it. ${effect}` };
     } else if (result === 'unknown' || result.isUnknown) {
@@ -218,9 +264,4 @@ export class Editor {
     this.refresh();
     redraw();
   }
-}
-
-/** @param {HTMLElement} element */
-function focus(element) {
-  element.focus();
 }

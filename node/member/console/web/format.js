@@ -49,15 +49,43 @@ export function duration(ms) {
     .join(' ');
 }
 
-/** The local time of day. @param {number} ms */
-export function clock(ms) {
+/** The local zone at a time, such as `UTC+5:30`. @param {number} ms */
+export function zone(ms) {
+  const offset = -Math.round(new Date(ms).getTimezoneOffset());
+  const [hours, minutes] = [Math.floor(Math.abs(offset) / 60), Math.abs(offset) % 60];
+  return offset ? `UTC${offset > 0 ? '+' : '-'}${hours}${minutes ? `:${String(minutes).padStart(2, '0')}` : ''}` : 'UTC';
+}
+
+/** The local time of day, for a place beside another time that names the zone. @param {number} ms */
+export function bareClock(ms) {
   return new Date(ms).toTimeString().slice(0, 8);
 }
 
-/** The local date and time. @param {number} ms */
-export function date(ms) {
+/** The local time of day, with its zone. @param {number} ms */
+export function clock(ms) {
+  return `${bareClock(ms)} ${zone(ms)}`;
+}
+
+/** The local date. @param {number} ms */
+export function day(ms) {
   const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
-  return Number.isNaN(local.getTime()) ? 'an invalid time' : `${local.toISOString().slice(0, 10)} ${clock(ms)}`;
+  return Number.isNaN(local.getTime()) ? 'an invalid date' : local.toISOString().slice(0, 10);
+}
+
+/** The local date and time, with its zone. @param {number} ms */
+export function date(ms) {
+  return `${day(ms)} ${clock(ms)}`;
+}
+
+/** The time of day, with the date unless that is today. @param {number} ms */
+export function moment(ms) {
+  return day(ms) === day(Date.now()) ? clock(ms) : date(ms);
+}
+
+/** As in `14:00:00 to 14:05:00 UTC`. @param {number} startMs @param {number} endMs */
+export function interval(startMs, endMs) {
+  if (day(startMs) !== day(endMs) || zone(startMs) !== zone(endMs)) return `${date(startMs)} to ${date(endMs)}`;
+  return `${moment(startMs).replace(/ UTC.*/, '')} to ${clock(endMs)}`;
 }
 
 /** Names the first items of a list, as in `a, b and c`. @param {string[]} items */

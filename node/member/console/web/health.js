@@ -1,231 +1,99 @@
-// Judges the health of the store, by the rules of `annulus status`.
+// Shows the findings of `/v1/health`. The store judges its health, so that all tools report the same.
 
-import { field } from './bytes.js';
-import { toEscaped } from './escapes.js';
-import { describeFault, isHungDisk } from './faults.js';
-import { count, duration, percent, plural, some } from './format.js';
-import { fullness } from './parts.js';
-import { describeClosed, roleOf } from './role.js';
+import { fromText } from './bytes.js';
+import { h } from './dom.js';
+import { plural } from './format.js';
+import { icon, memberLink, name, prose } from './parts.js';
 import { link } from './route.js';
 
-/** @import { Quota, Ring, Usage } from '../api.js' */
-/** @import { MemberState } from './members.js' */
+/** @import { Finding, Health } from '../api.js' */
+/** @import { Child } from './dom.js' */
 /** @import { Level } from './parts.js' */
-/** @import { Sample } from './traffic.js' */
+/** @import { Store } from './store.js' */
 
-/** @typedef {{level: Level, text: string, remedy?: string, action?: {label: string, href: string}}} Finding */
+const MAX_LINKS = 5;
+/** @type {Map<string | undefined, {level: Level, label: string}>} */
+const VERDICTS = new Map([
+  ['healthy', { level: 'good', label: 'Healthy' }],
+  ['warning', { level: 'warn', label: 'Needs attention' }],
+  ['critical', { level: 'bad', label: 'Critical' }],
+]);
+const ACTIONS = new Map([
+  ['disk-space', { label: 'See what uses the space', page: 'keys' }],
+  ['failed-requests', { label: 'See the load and the slow requests', page: 'top' }],
+]);
 
-const DAY_MS = 86_400_000;
-export const CERTIFICATE_WARNING_MS = 7 * DAY_MS;
-/** The share of failed requests that is reported. */
-const ERROR_SHARE = 0.05;
-const LEVELS = ['bad', 'warn', 'good', 'info'];
+/** @param {Health | undefined} health @returns {{level: Level | 'plain', label: string}} */
+export function verdictOf(health) {
+  return VERDICTS.get(health?.verdict) ?? { level: 'plain', label: 'Health unknown' };
+}
 
-/**
- * Returns the findings, worst first. The first one summarizes the health.
- * @param {Ring} ring @param {Map<string, MemberState>} byId @param {Usage | undefined} usage @param {Sample[]} samples
- * @returns {Finding[]}
- */
-export function judge(ring, byId, usage, samples) {
-  const members = [...byId.values()];
-  const findings = [
-    ...leaders(ring, members),
-    ...closure(members),
-    ...faults(ring, byId),
-    ...presence(ring, byId),
-    ...damage(members),
-    ...disks(members),
-    ...certificates(members),
-    ...(usage ? quotas(usage) : []),
-    ...failures(samples.slice(-3)),
-    ...changes(ring, members),
+/** A severity of a later release counts as a warning. @param {Finding} finding @returns {Level} */
+function findingLevel({ severity }) {
+  return severity === 'critical' ? 'bad' : severity === 'info' ? 'info' : 'warn';
+}
+
+/** The level of the worst finding of these kinds that needs an action. @param {Health | undefined} health @param {...string} kinds */
+export function levelOf(health, ...kinds) {
+  const worst = health?.findings.find(({ kind, severity }) => kinds.includes(kind) && severity !== 'info');
+  return worst && findingLevel(worst);
+}
+
+/** @param {Store} store */
+export function healthView({ health, healthPoll: { error, value } }) {
+  if (health) return panel(verdictOf(health).level, health);
+  const reason = error?.status === 404 ? 'The member runs an older release, which does not report it.' : error?.message;
+  const summary = error || value ? 'The health of the store is unknown.' : 'Checking the health…';
+  return panel('plain', { verdict: 'unknown', summary, findings: [], unchecked: [] }, reason);
+}
+
+/** The findings that name a member. @param {Health | undefined} health @param {string} member */
+export function memberHealthView(health, member) {
+  const findings = health?.findings.filter(({ members }) => members?.includes(member)) ?? [];
+  return findings.length > 0 && panel(findingLevel(findings[0]), { summary: findings[0].message, findings, unchecked: [] });
+}
+
+/** @param {Level | 'plain'} level @param {Omit<Health, 'verdict'> & {verdict?: string}} health @param {string} [reason] */
+function panel(level, { verdict, summary, findings, unchecked }, reason) {
+  const first = findings.find(({ message }) => message === summary);
+  const others = findings.filter((finding) => finding !== first);
+  const items = [
+    others.map((it) => h('li', { class: findingLevel(it), ...labels(it) }, h('b.message', it.message), ' ', advice(it))),
+    unchecked.map((text) => h('li.plain.unchecked', prose(text))),
   ];
-  if (findings.every(({ level }) => level === 'info')) findings.push(allWell(ring, members));
-  return findings.sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
+  return h(
+    'section.health',
+    { class: level, 'aria-label': 'Health', 'data-verdict': verdict },
+    h('span.sign', icon(level === 'plain' ? 'unknown' : level)),
+    h(
+      'div',
+      h('div', labels(first), h('p.headline.message', summary), first && h('p', advice(first)), reason && h('p', prose(reason))),
+      others.length + unchecked.length > 0 && h('ul', items),
+    ),
+  );
 }
 
-/** @param {MemberState[]} members */
-function names(members) {
-  return some(members.map((member) => member.name));
+/** @param {Finding | undefined} finding */
+function labels(finding) {
+  return { 'data-kind': finding?.kind, 'data-severity': finding?.severity };
 }
 
-/** @param {Ring} ring @param {MemberState[]} members @returns {Finding} */
-function allWell(ring, members) {
-  const led = ring.partitions === 1 ? 'the partition has a leader' : `all ${count(ring.partitions)} partitions have a leader`;
-  if (!members.every((member) => member.report)) return { level: 'good', text: `The store is available: ${led}.` };
-  const ready = members.length === 1 ? 'its member is ready' : `all ${count(members.length)} members are ready`;
-  return { level: 'good', text: `The store is healthy: ${ready}, and ${led}.` };
+/** @param {Finding} finding */
+function advice({ kind, remedy, members = [], names = [] }) {
+  const action = ACTIONS.get(kind);
+  const keyspaceLink = (/** @type {string} */ keyspace) => h('a', { href: link('keyspace', { keyspace }) }, keyspace);
+  const prefixLink = (/** @type {string} */ prefix) => h('a', { href: link('keys', { prefix }) }, prefix ? name(prefix) : 'all keys');
+  return [
+    remedy && [prose(remedy), ' '],
+    links('See ', members.map(memberLink)),
+    kind === 'keyspace-quota' && links('See the usage of ', names.map(keyspaceLink)),
+    kind === 'prefix-quota' && links('See the usage of ', names.map(fromText).map(prefixLink)),
+    action && [h('a', { href: link(action.page) }, action.label), '.'],
+  ];
 }
 
-/** @param {Ring} ring @param {MemberState[]} members @returns {Generator<Finding>} */
-function* leaders(ring, members) {
-  const without = ring.assignments.filter(({ leader }) => leader === null);
-  const leaderless = without.filter((assignment) => assignment.leaderless).length;
-  const silent = members.filter((member) => member.error !== undefined);
-  if (leaderless > 0) {
-    const start = `Start ${silent.length > 0 ? names(silent) : 'the members that are down'}.`;
-    yield {
-      level: 'bad',
-      text: `${plural(leaderless, 'partition has', 'partitions have')} no leader, so the keys there can't be written.`,
-      remedy: `A partition needs a majority of its members. ${start} If their data is permanently lost, see \`docs/recovery.md\`.`,
-    };
-  } else if (without.length > 0) {
-    const text = `This member does not know the leader of ${plural(without.length, 'partition')}.`;
-    yield { level: 'warn', text, remedy: 'An election takes a few seconds. If this lasts longer, run `annulus status`.' };
-  }
-}
-
-/** The notice above the page has the details. @param {MemberState[]} members @returns {Generator<Finding>} */
-function* closure(members) {
-  const closed = describeClosed(roleOf(members));
-  if (closed) yield { level: closed.level, text: 'The store has stopped its writes, and serves only stale reads.' };
-}
-
-/** @param {Ring} ring @param {Map<string, MemberState>} byId @returns {Generator<Finding>} */
-function* faults(ring, byId) {
-  const hung = new Set(ring.faults?.filter(isHungDisk).map((fault) => fault.member));
-  const blocked = ring.assignments.filter(({ replicas }) => {
-    const working = replicas.filter((id) => !hung.has(id) && byId.get(id)?.error === undefined);
-    return replicas.some((id) => hung.has(id)) && 2 * working.length <= replicas.length;
-  });
-  if (blocked.length > 0) {
-    const partitions = plural(blocked.length, 'partition has', 'partitions have');
-    yield { level: 'bad', text: `${partitions} no majority with working disks, so the keys there can't be written.` };
-  }
-  for (const fault of ring.faults ?? []) {
-    const { level, label, remedy } = describeFault(fault);
-    yield { level, text: `${label}: ${fault.message.replace(/\.$/, '')}.`, remedy };
-  }
-}
-
-/** @param {Ring} ring @param {Map<string, MemberState>} byId @returns {Generator<Finding>} */
-function* presence(ring, byId) {
-  const members = [...byId.values()];
-  const silent = members.filter((member) => member.error !== undefined);
-  if (silent.length > 0) {
-    const last = ring.assignments.filter(({ replicas }) => replicas.filter((id) => byId.get(id)?.error === undefined).length === 1);
-    const isLast = last.length > 0 && ring.replication_factor > 1;
-    const risk = isLast
-      ? `${plural(last.length, 'partition has', 'partitions have')} only one replica left`
-      : 'the store has less protection against failures';
-    const remedy = `Start ${silent.length === 1 ? 'it' : 'them'}, or repair the network. On Kubernetes, run \`kubectl annulus status\`.`;
-    yield {
-      level: isLast ? 'bad' : 'warn',
-      text: `${names(silent)} ${silent.length === 1 ? 'does' : 'do'} not respond, so ${risk}.`,
-      remedy,
-    };
-  }
-  const unready = members.filter(({ report }) => report && !report.ready);
-  if (unready.length > 0) {
-    const reasons = unready[0].report?.not_ready?.join('; ').replace(/\.$/, '');
-    const remedy = `${reasons ? `${unready[0].name} reports: ${reasons}. ` : ''}If this lasts, read the member's log.`;
-    yield { level: 'warn', text: `${names(unready)} ${unready.length === 1 ? 'is' : 'are'} not ready.`, remedy };
-  }
-}
-
-/** @param {MemberState[]} members @returns {Generator<Finding>} */
-function* damage(members) {
-  const damaged = members.filter(({ report }) => report?.integrity?.damaged);
-  if (damaged.length > 0) {
-    const remedy = 'The store copies the replicas again if a majority is running and undamaged. See `docs/damage.md#repair-of-a-replica`.';
-    yield { level: 'bad', text: `Damaged data on ${names(damaged)} is not repaired yet.`, remedy };
-  }
-  const lost = members.flatMap(({ report }) => report?.integrity?.lost_writes?.reason ?? []);
-  if (lost.length > 0) {
-    yield { level: 'bad', text: `Acknowledged writes were lost: ${lost[0]}.`, remedy: 'See `docs/damage.md#lost-writes`.' };
-  }
-  const rejected = members.flatMap(({ report }) => report?.integrity?.clones ?? []);
-  const clones = new Set(rejected.map((clone) => `${clone.name} at ${clone.peer_address}`));
-  if (clones.size > 0) {
-    yield { level: 'warn', text: `A second process runs as ${some([...clones])}.`, remedy: 'The store rejects it. Stop that process.' };
-  }
-  const disputed = new Set(members.flatMap(({ report }) => report?.integrity?.disputed ?? []));
-  if (disputed.size > 0) {
-    const text = `The replicas of partition ${some([...disputed].map(String))} differ, and no majority agrees.`;
-    yield { level: 'bad', text, remedy: 'The store keeps serving. Make a backup. Then see `docs/damage.md#when-no-majority-agrees`.' };
-  }
-  const repaired = members.filter(({ report }) => {
-    const recent = report?.integrity?.damage.some((found) => found.repaired && found.found_ms > report.time_ms - DAY_MS);
-    return recent || report?.integrity?.quarantine;
-  });
-  if (repaired.length > 0) {
-    const remedy = 'Inspect the disks. `annulus status` has the details.';
-    yield { level: 'info', text: `The store has replaced damaged data on ${names(repaired)}.`, remedy };
-  }
-}
-
-/** @param {MemberState[]} members @returns {Generator<Finding>} */
-function* disks(members) {
-  const full = members.filter(({ diskShare = 0 }) => fullness(diskShare));
-  if (full.length === 0) return;
-  const share = Math.max(...full.map(({ diskShare = 0 }) => diskShare));
-  yield {
-    level: fullness(share) ?? 'warn',
-    text:
-      full.length === 1
-        ? `The disk of ${names(full)} is ${percent(share)} full.`
-        : `The disks of ${names(full)} are up to ${percent(share)} full.`,
-    remedy: 'The store rejects writes when a disk is full. Delete keys, remove other files or enlarge the volume.',
-    action: { label: 'See what uses the space', href: link('keys') },
-  };
-}
-
-/** @param {MemberState[]} members @returns {Generator<Finding>} */
-function* certificates(members) {
-  const leftMs = (/** @type {MemberState} */ { report }) => (report?.certificate_expires_ms ?? Infinity) - (report?.time_ms ?? 0);
-  const expiring = members.filter((member) => leftMs(member) < CERTIFICATE_WARNING_MS).sort((a, b) => leftMs(a) - leftMs(b));
-  if (expiring.length === 0) return;
-  const firstMs = leftMs(expiring[0]);
-  const others = expiring.length > 1 ? ` Those of ${plural(expiring.length - 1, 'other member')} also need it.` : '';
-  yield {
-    level: firstMs < DAY_MS ? 'bad' : 'warn',
-    text: `The certificate of ${expiring[0].name} ${firstMs > 0 ? `expires in ${duration(firstMs)}` : 'has expired'}.`,
-    remedy: `A member with an expired certificate gets no new connections. Renew it as in \`docs/security.md#certificates\`.${others}`,
-  };
-}
-
-/** The larger one of the used shares of a quota's bytes and keys. @param {Quota} quota */
-export function quotaShare({ bytes = 0, max_bytes, keys = 0, max_keys }) {
-  const share = (/** @type {number} */ used, /** @type {number | undefined} */ limit) => (limit === 0 ? 1 : used / (limit ?? Infinity));
-  return Math.max(share(bytes, max_bytes), share(keys, max_keys));
-}
-
-/** @param {Usage} usage @returns {Generator<Finding>} */
-function* quotas(usage) {
-  const prefixes = usage.quotas.map((quota) => {
-    const prefix = field(quota, 'prefix');
-    return { what: `prefix "${toEscaped(prefix)}"`, share: quotaShare(quota), href: link('keys', { prefix }) };
-  });
-  const keyspaces = (usage.keyspaces ?? []).map((it) => ({ what: `keyspace ${it.name}`, share: quotaShare(it), href: link('keyspace') }));
-  const full = [...prefixes, ...keyspaces].filter(({ share }) => fullness(share)).sort((a, b) => b.share - a.share);
-  if (full.length === 0) return;
-  const others = full.length > 1 ? ` ${plural(full.length - 1, 'other quota is', 'other quotas are')} also nearly used.` : '';
-  yield {
-    level: 'warn',
-    text: `The ${full[0].what} uses ${percent(full[0].share)} of its quota.`,
-    remedy: `Writes beyond a quota are rejected. Delete keys, or raise the quota.${others}`,
-    action: { label: 'See the usage', href: full[0].href },
-  };
-}
-
-/** @param {Sample[]} samples @returns {Generator<Finding>} */
-function* failures(samples) {
-  const [errors, requests] = samples.reduce(([failed, all], sample) => [failed + sample.errors, all + sample.requests], [0, 0]);
-  if (errors < samples.length || errors <= ERROR_SHARE * requests) return;
-  const action = { label: 'See the load and the slow requests', href: link('top') };
-  yield { level: 'warn', text: `${percent(errors / requests)} of the recent requests have failed in the store.`, action };
-}
-
-/** @param {Ring} ring @param {MemberState[]} members @returns {Generator<Finding>} */
-function* changes(ring, members) {
-  if (ring.moves.length > 0) {
-    const text = `${plural(ring.moves.length, 'replica is', 'replicas are')} moving.`;
-    yield { level: 'info', text, remedy: '`annulus plan --watch` shows the progress.' };
-  }
-  const versions = [...new Set(members.flatMap(({ report }) => (report ? [report.version] : [])))];
-  if (versions.length > 1) yield { level: 'info', text: `The members run different releases: ${some(versions.sort())}.` };
-  if (ring.replication_factor < 3) {
-    const text = `With ${plural(ring.replication_factor, 'replica')} of each partition, the store tolerates no failure.`;
-    yield { level: 'info', text, remedy: 'It needs three members and three replicas for that: see `annulus members replicas`.' };
-  }
+/** @param {string} start @param {Child[]} all */
+function links(start, all) {
+  const rest = all.length > MAX_LINKS && ` and at least ${plural(all.length - MAX_LINKS, 'other')}`;
+  return all.length > 0 && [start, all.slice(0, MAX_LINKS).map((it, index) => [index > 0 && ', ', it]), rest, '. '];
 }

@@ -1,25 +1,44 @@
-// The keyspace that the user's credentials select, through the JSON form of the etcd API.
+// A keyspace. Its values are read and written through the JSON form of the etcd API.
 
-import { prefixEnd } from './bytes.js';
+import { field, percentEncode, prefixEnd } from './bytes.js';
 import { Failure, currentOrStale, json, lines } from './http.js';
-import { listLevel } from './source.js';
 
-/** @import { EtcdKey, EtcdRange, EtcdWatch } from '../api.js' */
+/** @import { EtcdKey, EtcdRange, EtcdWatch, KeyspaceKeys } from '../api.js' */
 /** @import { Bytes } from './bytes.js' */
-/** @import { History, Listed, Source, Write } from './source.js' */
+/** @import { Batch, History, Listed, Source, Write } from './source.js' */
 
 const HISTORY_CHANGES = 20;
 const PREVIEW_BYTES = 256;
-const COUNTED_PREFIXES = 20;
+const USAGE_ENTRIES = 100;
 
-/** @param {string} path @param {object} body @param {AbortSignal} [signal] */
-function call(path, body, signal) {
-  return json(`v3/${path}`, { method: 'POST', body: JSON.stringify(body), signal });
-}
+/** The etcd API of one keyspace. */
+class Etcd {
+  #headers;
 
-/** @param {object} request @param {AbortSignal} signal @returns {Promise<EtcdRange>} */
-function range(request, signal) {
-  return call('kv/range', request, signal);
+  /** @param {string} keyspace */
+  constructor(keyspace) {
+    this.#headers = { 'Annulus-Keyspace': percentEncode(keyspace) };
+  }
+
+  /** @param {string} path @param {object} body @param {AbortSignal} [signal] */
+  call(path, body, signal) {
+    return json(`v3/${path}`, { method: 'POST', headers: this.#headers, body: JSON.stringify(body), signal });
+  }
+
+  /** @param {object} request @param {AbortSignal} signal @returns {Promise<EtcdRange>} */
+  range(request, signal) {
+    return this.call('kv/range', request, signal);
+  }
+
+  /** @param {object[]} requests @param {AbortSignal} signal @returns {AsyncGenerator<EtcdWatch>} */
+  async *watch(requests, signal) {
+    const body = requests.map((request) => JSON.stringify(request)).join('\n');
+    for await (const line of lines('v3/watch', { method: 'POST', headers: this.#headers, body, signal })) {
+      const { result, error } = JSON.parse(line || '{}');
+      if (error) throw new Failure(error.http_code ?? 503, error.message);
+      if (result) yield result;
+    }
+  }
 }
 
 /** In etcd, a zero byte means the first key, or no end. @param {Bytes} prefix */
@@ -32,63 +51,66 @@ function listed({ key, mod_revision, lease }) {
   return { key: atob(key), version: mod_revision, lease: lease && BigInt.asUintN(64, BigInt(lease)).toString(16) };
 }
 
-/** @param {string | undefined} revision Reads show this revision, or else the current one. @returns {Source} */
-export function keyspace(revision) {
-  /** @type {Source['list']} */
-  const list = async (prefix, start, limit, serializable, signal) => {
-    const { kvs = [], more = false } = await range({ ...keysOf(prefix, start), limit, keys_only: true, revision, serializable }, signal);
-    return { items: kvs.map(listed), hasMore: more };
-  };
+/**
+ * Lists keys with their sizes. That needs no right to read their values.
+ * @param {string} keyspace @param {Record<string, Bytes | undefined>} query @param {AbortSignal} signal
+ * @returns {Promise<Batch | undefined>} Nothing if the keyspace does not exist, or while members run an older release.
+ */
+async function listSizes(keyspace, query, signal) {
+  /** @type {Partial<KeyspaceKeys>} */
+  const { keys, next } = await json(`v1/keyspaces/${percentEncode(keyspace)}/keys`, { query, also: [404, 409], signal });
+  const items = keys?.map((it) => ({ key: field(it, 'name'), version: String(it.mod_revision), size: it.value_bytes, lease: it.lease }));
+  return items && { items, hasMore: next !== undefined };
+}
+
+/** @param {string} name @param {string | undefined} revision Reads show this revision, or else the current one. @returns {Source} */
+export function keyspace(name, revision) {
+  const etcd = new Etcd(name);
   return {
     page: 'keyspace',
+    keyspace: name,
     versionName: 'revision',
     hasTtl: false,
-    list,
-    write,
-    history,
+    write: (change) => write(etcd, change),
+    history: (key, previous, signal) => history(etcd, key, previous, signal),
+    usage: (prefix, signal) => json('v1/usage', { query: { keyspace: name, prefix, limit: String(USAGE_ENTRIES) }, signal }),
+
+    // Only the etcd API has stale reads, and creates the keyspace `default`.
+    async list(prefix, start, limit, serializable, signal) {
+      const batch = !serializable && (await listSizes(name, { prefix, start: start || undefined, revision, limit: String(limit) }, signal));
+      if (batch) return batch;
+      const request = { ...keysOf(prefix, start), limit, keys_only: true, revision, serializable };
+      const { kvs = [], more = false } = await etcd.range(request, signal);
+      return { items: kvs.map(listed), hasMore: more };
+    },
 
     read: (key, previous, signal) =>
       currentOrStale(async (serializable) => {
         const get = async (/** @type {boolean} */ keys_only) =>
-          (await range({ key: btoa(key), keys_only, revision, serializable }, signal)).kvs?.[0];
+          (await etcd.range({ key: btoa(key), keys_only, revision, serializable }, signal)).kvs?.[0];
         let found = await get(previous !== undefined);
         if (found && previous && found.mod_revision !== previous.version) found = await get(false);
         if (!found) return {};
         const value = found.mod_revision === previous?.version ? previous.value : atob(found.value ?? '');
-        const lease = found.lease && !revision && !serializable ? await call('lease/timetolive', { ID: found.lease }, signal) : undefined;
+        const hasExpiry = found.lease && !revision && !serializable;
+        const lease = hasExpiry ? await etcd.call('lease/timetolive', { ID: found.lease }, signal) : undefined;
         return { entry: { ...listed(found), value, expiresAt: lease && Date.now() + 1000 * Number(lease.TTL ?? 0) } };
       }),
 
     async *watch(prefix, signal) {
-      for await (const result of results([{ create_request: { ...keysOf(prefix), progress_notify: true, fragment: true } }], signal)) {
+      for await (const result of etcd.watch([{ create_request: { ...keysOf(prefix), progress_notify: true, fragment: true } }], signal)) {
         if (result.canceled) throw new Failure(503, result.cancel_reason ?? 'The member has ended the watch.');
         if (result.created) yield undefined;
         for (const { type, kv } of result.events ?? []) yield { key: atob(kv.key), action: type === 'DELETE' ? 'delete' : 'put' };
       }
     },
-
-    // The etcd API has no sizes, so this counts the keys of the first prefixes.
-    async usage(prefix, signal) {
-      const amount = async (/** @type {Bytes} */ name) => {
-        const { count = 0 } = await range({ ...keysOf(name), count_only: true, revision }, signal);
-        return { keys: Number(count), accuracy: /** @type {const} */ ('exact') };
-      };
-      const { rows } = await listLevel({ list }, prefix, '', false, signal);
-      const entries = [];
-      for (const { name } of rows.filter((row) => !row.item).slice(0, COUNTED_PREFIXES)) {
-        entries.push({ name_base64: btoa(name), ...(await amount(name)) });
-      }
-      const total = await amount(prefix);
-      const rest = entries.reduce((keys, entry) => keys - entry.keys, total.keys);
-      return { total, entries: entries.sort((a, b) => b.keys - a.keys), rest: rest > 0 ? { ...total, keys: rest } : undefined, quotas: [] };
-    },
   };
 }
 
-/** @param {Write} write */
-async function write({ key, version, value, expiry }) {
+/** @param {Etcd} etcd @param {Write} write */
+async function write(etcd, { key, version, value, expiry }) {
   const name = { key: btoa(key) };
-  const response = await call('kv/txn', {
+  const response = await etcd.call('kv/txn', {
     compare: [{ ...name, target: 'MOD', result: 'EQUAL', mod_revision: version }],
     success: [
       value === undefined
@@ -104,29 +126,19 @@ async function write({ key, version, value, expiry }) {
   return (current && atob(current.value ?? '')) === value ? 'unknown' : 'conflict';
 }
 
-/** @param {object[]} requests @param {AbortSignal} signal @returns {AsyncGenerator<EtcdWatch>} */
-async function* results(requests, signal) {
-  const body = requests.map((request) => JSON.stringify(request)).join('\n');
-  for await (const line of lines('v3/watch', { method: 'POST', body, signal })) {
-    const { result, error } = JSON.parse(line || '{}');
-    if (error) throw new Failure(error.http_code ?? 503, error.message);
-    if (result) yield result;
-  }
-}
-
 /**
  * Follows a key back from the current revision. Each put names the revision before which the next read looks.
- * @param {Bytes} key @param {History | undefined} previous @param {AbortSignal} signal
+ * @param {Etcd} etcd @param {Bytes} key @param {History | undefined} previous @param {AbortSignal} signal
  * @returns {Promise<History>}
  */
-async function history(key, previous, signal) {
+async function history(etcd, key, previous, signal) {
   /** @type {History['changes']} */
   const changes = [];
   /** @type {bigint | undefined} */
   let revision;
   while (changes.length < HISTORY_CHANGES) {
     if (revision !== undefined && revision < 1n) return { changes, end: 'start' };
-    const result = await range({ key: btoa(key), revision: revision?.toString() }, signal).catch((error) => {
+    const result = await etcd.range({ key: btoa(key), revision: revision?.toString() }, signal).catch((error) => {
       if (error instanceof Failure && error.message.includes('has been compacted')) return undefined;
       throw error;
     });
@@ -141,7 +153,7 @@ async function history(key, previous, signal) {
       const value = atob(found.value ?? '');
       changes.push({ version: found.mod_revision, value: value.slice(0, PREVIEW_BYTES), size: value.length });
     } else {
-      const { version, isCompacted } = await lastDelete(key, revision ?? BigInt(result.header.revision), signal);
+      const { version, isCompacted } = await lastDelete(etcd, key, revision ?? BigInt(result.header.revision), signal);
       if (!version) return { changes, end: isCompacted ? 'compacted' : 'start' };
       changes.push({ version });
     }
@@ -152,15 +164,15 @@ async function history(key, previous, signal) {
 
 /**
  * Finds the last delete of a key up to a revision. Only a watch shows deletes, and its progress marks the end of the history.
- * @param {Bytes} key @param {bigint} last @param {AbortSignal} signal
+ * @param {Etcd} etcd @param {Bytes} key @param {bigint} last @param {AbortSignal} signal
  * @returns {Promise<{version?: string, isCompacted: boolean}>}
  */
-async function lastDelete(key, last, signal, first = '1') {
+async function lastDelete(etcd, key, last, signal, first = '1') {
   const request = { key: btoa(key), start_revision: first, filters: ['NOPUT'], progress_notify: true };
   let version;
-  for await (const result of results([{ create_request: request }, { progress_request: {} }], signal)) {
+  for await (const result of etcd.watch([{ create_request: request }, { progress_request: {} }], signal)) {
     if (result.compact_revision && BigInt(result.compact_revision) > BigInt(first))
-      return lastDelete(key, last, signal, result.compact_revision);
+      return lastDelete(etcd, key, last, signal, result.compact_revision);
     if (result.canceled) break;
     version = result.events?.findLast(({ kv }) => BigInt(kv.mod_revision) <= last)?.kv.mod_revision ?? version;
     const reached = result.events?.at(-1)?.kv.mod_revision ?? result.header.revision ?? 0;

@@ -2,7 +2,7 @@
 
 import { DELIMITER, childPrefix, field, parentOf } from './bytes.js';
 import { h } from './dom.js';
-import { duration } from './format.js';
+import { duration, size } from './format.js';
 import { currentOrStale } from './http.js';
 import { Poll, now } from './live.js';
 import { card, empty, icon, loaded, name, staleNotice, table } from './parts.js';
@@ -11,6 +11,7 @@ import { bytesText, keysText } from './usage.js';
 
 /** @import { Amount, Usage } from '../api.js' */
 /** @import { Bytes } from './bytes.js' */
+/** @import { Child } from './dom.js' */
 /** @import { Parameters } from './route.js' */
 /** @import { Change, Row, Source } from './source.js' */
 
@@ -38,12 +39,14 @@ export class Listing {
     this.poll.refresh();
   }
 
-  /** @param {Bytes | undefined} selected @param {Usage | undefined} usage @param {(parameters: Parameters) => string} link */
-  view(selected, usage, link) {
+  /**
+   * @param {Bytes | undefined} selected @param {Usage | undefined} usage @param {(parameters: Parameters) => string} link
+   * @param {Child} action A button beside the title.
+   */
+  view(selected, usage, link, action) {
     const { prefix, start } = this;
     const amounts = new Map(usage?.entries.map((entry) => [field(entry, 'name'), entry]));
-    const denied = this.source.page === 'keys' ? 'This token may not read keys with this prefix.' : 'This token has no keyspace.';
-    const content = loaded(this.poll, denied, (page) => {
+    const content = loaded(this.poll, 'This token may not read keys with this prefix.', (page) => {
       const paging = [
         start && h('a.button', { href: link({ prefix }) }, 'First page'),
         page.next && h('a.button', { href: link({ prefix, start: page.next }) }, 'Next page'),
@@ -56,7 +59,7 @@ export class Listing {
         (start || page.next) && h('footer', paging),
       ];
     });
-    return card(crumbs(prefix, start, link), undefined, h('div', { key: `${prefix} ${start}` }, content));
+    return card(crumbs(prefix, start, link), action, h('div', { key: `${prefix} ${start}` }, content));
   }
 
   /**
@@ -81,13 +84,14 @@ export class Listing {
       const amount = row.item ? undefined : amounts.get(row.name);
       return amount && format(amount);
     };
+    const sizeCell = (/** @type {Row} */ row) => (row.item?.size === undefined ? amountCell(bytesText)(row) : size(row.item.size));
     const expiryCell = (/** @type {Row} */ { item }) =>
       item?.expiresAt ? `in ${duration(item.expiresAt - now())}` : item?.lease && 'with a lease';
     const versionTitle = this.source.versionName === 'version' ? 'Version' : 'Revision';
     return table('Keys', rows, (row) => ({ key: row.name, class: row.item && row.name === selected && 'selected' }), [
       { title: 'Name', cell: nameCell },
       rows.some(amountCell(keysText)) && { title: 'Keys', class: 'number', cell: amountCell(keysText) },
-      rows.some(amountCell(bytesText)) && { title: 'Size', class: 'number', cell: amountCell(bytesText) },
+      rows.some(sizeCell) && { title: 'Size', class: 'number', cell: sizeCell },
       rows.some(expiryCell) && { title: 'Expires', class: 'number', cell: expiryCell },
       rows.some((row) => row.item) && { title: versionTitle, class: 'number wide', cell: ({ item }) => item?.version },
     ]);

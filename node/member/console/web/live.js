@@ -78,6 +78,11 @@ export class Poll {
     this.#run(signal, typeof intervalMs === 'number' ? () => intervalMs : intervalMs, load);
   }
 
+  /** The age of `value`, for countdowns. They stop after a failure, because a lease may have been renewed since. */
+  get ageMs() {
+    return this.error ? 0 : Math.max(now() - this.time, 0);
+  }
+
   /** Loads again soon, also while updates are paused. */
   refresh() {
     if (this.#isWanted) return;

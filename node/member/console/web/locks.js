@@ -1,25 +1,58 @@
-// The page "Locks and transactions".
+// The page "Locks". It has the locks and the transactions of `/v1`, or the locks and the leases of a keyspace.
 
 import { field, isDotSegment, percentEncode, toText } from './bytes.js';
 import { h } from './dom.js';
 import { count, duration, plural } from './format.js';
 import { consistency, currentOrStale, json } from './http.js';
-import { Poll, Slot, now } from './live.js';
-import { Pager, badge, bar, card, empty, focusSelectedRow, loaded, name, search, staleNotice, table } from './parts.js';
+import { KeyspaceList } from './keyspace_list.js';
+import { KeyspaceLocks } from './keyspace_locks.js';
+import { Poll, Slot } from './live.js';
+import { Pager, badge, bar, card, empty, focus, focusSelectedRow, loaded, name, search, staleNotice, table } from './parts.js';
 import { link } from './route.js';
 import { Transactions } from './transactions.js';
 
 /** @import { Lock, Page, Place } from '../api.js' */
 /** @import { Bytes } from './bytes.js' */
 /** @import { Parameters } from './route.js' */
+/** @import { Store } from './store.js' */
 
 const INTERVAL_MS = 2000;
 /** The largest page of the API. The console sorts only what it has loaded. */
 const LOADED_LOCKS = 1000;
 const PAGE_ROWS = 15;
 
+/** @param {AbortSignal} signal @param {Store} store */
+export function locksPage(signal, store) {
+  const keyspaces = KeyspaceList.load(signal);
+  /** @type {Slot<(parameters: Parameters) => import('./dom.js').Child>} */
+  const views = new Slot(signal);
+  return (/** @type {Parameters} */ parameters) => {
+    const [caller, { prefix = '' }] = [store.caller.value, parameters];
+    const hasOnlyKeyspace = caller?.keyspace && !caller.admin && caller.inspect.length + caller.keys.write.length === 0;
+    const keyspace = parameters.keyspace || (hasOnlyKeyspace ? caller.keyspace : undefined);
+    const chooser = keyspaces.chooser(keyspace, (it) => link('locks', { keyspace: it }), hasOnlyKeyspace ? undefined : '/v1');
+    const title = keyspace ? ['Locks and leases of ', h('span', { class: chooser && 'unseen' }, name(keyspace))] : 'Locks and transactions';
+    return [
+      h(
+        'div.title',
+        h('div.heading', h('h1', title, !keyspace && chooser && ' of'), chooser),
+        search('Prefix of locks', toText(prefix) ?? '', ['List'], (text) => (location.hash = link('locks', { keyspace, prefix: text }))),
+      ),
+      views.use([keyspace], (inner) => (keyspace ? keyspaceLocks(keyspace, store, inner) : plainLocks(inner)))(parameters),
+    ];
+  };
+}
+
+/** @param {string} keyspace @param {Store} store @param {AbortSignal} signal */
+function keyspaceLocks(keyspace, store, signal) {
+  /** @type {Slot<KeyspaceLocks>} */
+  const list = new Slot(signal);
+  return (/** @type {Parameters} */ { prefix = '', lease, lock }) =>
+    list.use([prefix, lease], (inner) => new KeyspaceLocks({ keyspace, prefix, lease }, store, inner)).view(lock);
+}
+
 /** @param {AbortSignal} signal */
-export function locksPage(signal) {
+function plainLocks(signal) {
   /** @type {Slot<LockList>} */
   const list = new Slot(signal);
   /** @type {Slot<LockPanel>} */
@@ -28,11 +61,6 @@ export function locksPage(signal) {
   return (/** @type {Parameters} */ { prefix = '', cursor, lock }) => {
     if (!lock) panel.clear();
     return [
-      h(
-        'div.title',
-        h('h1', 'Locks and transactions'),
-        search('Prefix of locks', toText(prefix) ?? '', ['List'], (text) => (location.hash = link('locks', { prefix: text }))),
-      ),
       lock && h('div', { key: lock }, panel.use([lock], (inner) => new LockPanel(lock, inner)).view(link('locks', { prefix, cursor }))),
       list.use([prefix, cursor], (inner) => new LockList(prefix, cursor, inner)).view(lock),
       transactions.view(),
@@ -54,11 +82,6 @@ function ownerView(place) {
 function leaseView({ left_ms, ttl_ms }, ageMs) {
   const leftMs = Math.max(left_ms - ageMs, 0);
   return h('div.meter', { title: `of ${duration(ttl_ms)}` }, bar(leftMs / ttl_ms), h('span.long', duration(leftMs)));
-}
-
-/** The times stop after a failure, because the holder may have renewed its lease since. @param {Poll<unknown>} poll */
-function ageOf(poll) {
-  return poll.error ? 0 : Math.max(now() - poll.time, 0);
 }
 
 class LockList {
@@ -85,7 +108,7 @@ class LockList {
     const content = loaded(this.poll, 'Locks need the right `inspect`, which this token lacks for this prefix.', (page) => {
       const first = cursor && h('a', { href: link('locks', { prefix }) }, 'First locks');
       const next = page.cursor && h('a', { href: link('locks', { prefix, cursor: page.cursor }) }, 'Next locks');
-      const none = empty(prefix ? 'No lock with this prefix is held.' : 'No lock is held.');
+      const none = empty(prefix ? 'No lock of /v1 with this prefix is held.' : 'No lock of /v1 is held.');
       return [
         staleNotice(page),
         page.items.length > 0 ? this.#pager.view(page.items, (locks) => this.#table(locks, selected)) : none,
@@ -97,7 +120,7 @@ class LockList {
 
   /** @param {Lock[]} locks @param {Bytes | undefined} selected */
   #table(locks, selected) {
-    const ageMs = ageOf(this.poll);
+    const { ageMs } = this.poll;
     const linkOf = (/** @type {Lock} */ lock) => link('locks', { prefix: this.prefix, cursor: this.cursor, lock: field(lock, 'name') });
     const holderCell = (/** @type {Lock} */ { holders: [first, ...others] }) =>
       first && [
@@ -138,7 +161,7 @@ class LockPanel {
 
   /** @param {string} closeLink */
   view(closeLink) {
-    const ageMs = ageOf(this.poll);
+    const { ageMs } = this.poll;
     const identify = (/** @type {Place} */ { token }) => ({ key: String(token) });
     const content = loaded(
       this.poll,
@@ -171,7 +194,7 @@ class LockPanel {
         waiting_count > 0 && h('p.note', 'If a holder is stuck, stop its process. The next client gets the lock when the lease ends.'),
       ],
     );
-    const title = h('span.subject', { tabindex: -1, mounted: (element) => element.focus() }, name(this.lock, Infinity));
+    const title = h('span.subject', { tabindex: -1, mounted: focus }, name(this.lock, Infinity));
     return card(title, h('a.button.quiet', { href: closeLink, onclick: focusSelectedRow }, 'Close'), content);
   }
 }

@@ -3,7 +3,7 @@
 import { h } from './dom.js';
 import { count, duration, measure, percent, size } from './format.js';
 import { conditionOf } from './members.js';
-import { LITERAL, Pager, badge, bar, card, empty, fullness, table } from './parts.js';
+import { LITERAL, Pager, badge, bar, card, empty, fullness, memberLink, table } from './parts.js';
 
 /** @import { Move } from '../api.js' */
 /** @import { MemberState } from './members.js' */
@@ -75,14 +75,15 @@ export class MemberTable {
 }
 
 /** @param {MemberState} member @param {RingPicture} picture */
-function nameCell({ id, name, colour, client_address }, picture) {
+function nameCell({ id, name, colour }, picture) {
   const properties = {
     type: 'button',
-    title: `${client_address}. Choose it to highlight its replicas in the ring.`,
+    title: 'Highlight its replicas in the ring',
+    'aria-label': `Highlight ${name}`,
     'aria-pressed': String(id === picture.selected),
     onclick: () => picture.toggle(id),
   };
-  return h('button.plain', properties, h('span.swatch', { class: colour }), name);
+  return h('div.entry.strong', h('button.highlight', properties, h('span.swatch', { class: colour })), memberLink(name));
 }
 
 /** @param {MemberState} member */

@@ -3,7 +3,8 @@
 import { fromText } from './bytes.js';
 import { h } from './dom.js';
 import { escapeAll, pieces } from './escapes.js';
-import { clock, count, date, some } from './format.js';
+import { clock, count, moment, some } from './format.js';
+import { link } from './route.js';
 import { requestSignIn } from './session.js';
 
 /** @import { Client, Gathered } from '../api.js' */
@@ -22,6 +23,7 @@ const ICONS = {
   info: 'M8 7.5v5M8 4v.1',
   warn: 'M8 3.5v5.5M8 12.4v.1',
   bad: 'M4.5 4.5l7 7M11.5 4.5l-7 7',
+  unknown: 'M5.6 5.8a2.4 2.4 0 1 1 3.6 2.1C8.4 8.4 8 8.8 8 9.5M8 12.4v.1',
   folder: 'M1.8 4a1 1 0 0 1 1-1h3.4l1.5 1.8h5.5a1 1 0 0 1 1 1V12a1 1 0 0 1-1 1H2.8a1 1 0 0 1-1-1z',
   key: 'M4.5 2h4.7l3.3 3.3V13a1 1 0 0 1-1 1h-7a1 1 0 0 1-1-1V3a1 1 0 0 1 1-1zM9 2.2v3.3h3.3',
   lock: 'M4 7h8a1 1 0 0 1 1 1v5a1 1 0 0 1-1 1H4a1 1 0 0 1-1-1V8a1 1 0 0 1 1-1zM5.3 7V4.7a2.7 2.7 0 0 1 5.4 0V7',
@@ -90,7 +92,7 @@ export function bar(share, level) {
   return h('svg.bar', { class: level, 'aria-hidden': 'true' }, h('rect', { width, height: '100%', rx: 3 }));
 }
 
-/** The level of a disk or a quota. `annulus status` also warns from 80 %. @param {number} share @returns {Level | undefined} */
+/** The colour of the bar of a disk or a quota. @param {number} share @returns {Level | undefined} */
 export function fullness(share) {
   return share >= 0.95 ? 'bad' : share >= 0.8 ? 'warn' : undefined;
 }
@@ -126,6 +128,11 @@ export function table(label, rows, identify, columns) {
 /** Returns the focus to the row whose details are closing. */
 export function focusSelectedRow() {
   /** @type {HTMLElement | null} */ (document.querySelector('tr.selected a'))?.focus();
+}
+
+/** @param {HTMLElement} element */
+export function focus(element) {
+  element.focus();
 }
 
 /** Shows a long list in pages. */
@@ -178,11 +185,16 @@ export function choice(label, options, current, choose) {
  * @returns {Child}
  */
 export function loaded({ value, error, time }, denied, view) {
-  if (error?.isDenied) return h('div.empty.denied', h('p', icon('lock'), prose(denied)), button('Use another token', requestSignIn));
+  if (error?.isDenied) return deniedView(denied);
   if (value === undefined) return error ? notice('warn', prose(error.message), ' The console keeps trying.') : empty('Loading…');
   // The whole page has a notice if the member does not respond.
   const warning = error && error.status !== 0 && notice('warn', `This is the state of ${clock(time)}. `, prose(error.message));
   return [warning, view(value)];
+}
+
+/** @param {string} text */
+export function deniedView(text) {
+  return h('div.empty.denied', h('p', icon('lock'), prose(text)), button('Use another token', requestSignIn));
 }
 
 /** @param {{isStale: boolean}} result */
@@ -212,8 +224,22 @@ export function clientView(client) {
 /** The time of day, with the date unless that is today. @param {string | number} time */
 export function timeView(time) {
   const ms = new Date(time).getTime();
-  const isToday = date(ms).slice(0, 10) === date(Date.now()).slice(0, 10);
-  return h('time', { title: new Date(ms).toJSON() ?? undefined }, isToday ? clock(ms) : date(ms));
+  return h('time', { title: new Date(ms).toJSON() ?? undefined }, moment(ms));
+}
+
+/** A link to the page of a member. @param {string} member Its name. */
+export function memberLink(member) {
+  return h('a.unbroken', { href: link('member', { name: fromText(member) }) }, member);
+}
+
+/** @param {string} title @param {Child} value @param {Child} detail @param {Level | false} [level] */
+export function tile(title, value, detail, level) {
+  return h('div.tile', { class: level }, h('dt', title), h('dd.figure', value), h('dd.detail', detail));
+}
+
+/** A number above a bar that compares it with the largest one of its column. @param {string} text @param {number} share */
+export function compared(text, share) {
+  return h('div.compared', h('span', { class: share === 1 && 'strong' }, text), bar(share));
 }
 
 /**

@@ -22,7 +22,7 @@ export const plainKeys = {
   async list(prefix, start, limit, isStale, signal) {
     const query = { prefix, start: start.slice(0, MAX_KEY_BYTES) || undefined, limit: String(limit), ...consistency(isStale) };
     /** @type {Page<Item>} */
-    const page = await json('v1/kv', { query, signal });
+    const page = await json('v1/kv', { query: { ...query, sizes: 'true' }, signal });
     return { items: page.items.map(listed), hasMore: page.cursor !== null };
   },
 
@@ -56,6 +56,7 @@ function listed(item) {
   return {
     key: field(item, 'key'),
     version: String(item.version),
+    size: item.value_bytes,
     expiresAt: item.ttl_ms === undefined ? undefined : Date.now() + item.ttl_ms,
   };
 }

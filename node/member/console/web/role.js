@@ -37,7 +37,7 @@ export function roleOf(members) {
 }
 
 /** @param {Role | undefined} role */
-export function describeClosed(role) {
+function describeClosed(role) {
   return role && Object.hasOwn(CLOSED, role.name) ? CLOSED[role.name] : undefined;
 }
 

@@ -20,7 +20,7 @@ export function link(page, parameters = {}) {
   return `#/${page}${pairs.length > 0 ? '?' : ''}${pairs.join('&').replaceAll('%2F', '/')}`;
 }
 
-/** The address of a key, beside the other keys of its level. @param {string} page @param {Bytes} key */
-export function keyLink(page, key) {
-  return link(page, { prefix: parentOf(key), key });
+/** The address of a key, beside the other keys of its level. @param {Bytes} key @param {string} [keyspace] Absent for `/v1`. */
+export function keyLink(key, keyspace) {
+  return link(keyspace === undefined ? 'keys' : 'keyspace', { keyspace, prefix: parentOf(key), key });
 }

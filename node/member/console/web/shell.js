@@ -1,10 +1,10 @@
 // The parts around every page: the navigation, the health, and the notices about the role and the connection.
 
 import { h } from './dom.js';
-import { clock } from './format.js';
-import { now, pausedAt, togglePause } from './live.js';
+import { clock, plural } from './format.js';
+import { verdictOf } from './health.js';
+import { pausedAt, togglePause } from './live.js';
 import { badge, button, icon, notice, prose } from './parts.js';
-import { describeRole, roleOf } from './role.js';
 import { link } from './route.js';
 import { requestSignIn, session, useToken } from './session.js';
 import { recall, remember } from './storage.js';
@@ -12,7 +12,6 @@ import { recall, remember } from './storage.js';
 /** @import { Store } from './store.js' */
 
 const OTHER_MEMBERS = 5;
-const HEALTH = { good: 'Healthy', info: 'Healthy', warn: 'Needs attention', bad: 'Critical' };
 
 /** Uses the colours that the user has chosen, or else those of the system. */
 export function applyTheme(theme = recall('localStorage', 'theme')) {
@@ -39,7 +38,7 @@ export function headerView(pages, current, store) {
     store && h('nav', { 'aria-label': 'Pages' }, tabs),
     h(
       'div.controls',
-      store && h('a', { href: link(''), 'aria-live': 'polite', title: store.findings[0]?.text }, healthBadge(store)),
+      store && h('a', { href: link(''), 'aria-live': 'polite', title: store.health?.summary }, healthBadge(store)),
       store &&
         h('button.quiet', { type: 'button', 'aria-label': pause, title: pause, onclick: togglePause }, icon(pausedAt ? 'play' : 'pause')),
       h('button.quiet', { type: 'button', 'aria-label': theme, title: theme, onclick: toggleTheme }, icon('theme')),
@@ -52,9 +51,8 @@ export function headerView(pages, current, store) {
 function healthBadge(store) {
   if (pausedAt) return badge('info', `Paused at ${clock(pausedAt)}`);
   if (store.isUnreachable) return badge('bad', 'No connection');
-  const level = store.findings.at(0)?.level;
-  if (level === 'good' && !store.overview.value) return badge(level, 'Available');
-  return level ? badge(level, HEALTH[level]) : store.ring.error && badge('plain', 'Health unknown');
+  const { level, label } = verdictOf(store.health);
+  return (store.healthPoll.value || store.healthPoll.error) && badge(level, label);
 }
 
 /** @param {Store} store */
@@ -67,8 +65,7 @@ function account(store) {
 }
 
 /** @param {Store} store */
-export function roleView(store) {
-  const role = describeRole(roleOf([...store.members.values()]), now());
+export function roleView({ role }) {
   return role && h('section.role', { 'aria-label': 'Role' }, notice(role.level, h('b', role.text), ' ', prose(role.detail)));
 }
 
@@ -83,11 +80,12 @@ export function connectionView(store) {
       index > 0 && ', ',
       h('a', { href: `${location.protocol}//${client_address}/ui/${location.hash}` }, name),
     ]);
+  const rest = others.length > OTHER_MEMBERS && `, and ${plural(others.length - OTHER_MEMBERS, 'other')}`;
   return notice(
     'bad',
     h('b', 'The member that serves this page does not respond.'),
     store.ring.time > 0 && ` The page shows the state of ${clock(store.ring.time)}.`,
     ' The console keeps trying.',
-    links.length > 0 && [' Other members have the same console: ', links, '.'],
+    links.length > 0 && [' Other members have the same console: ', links, rest, '.'],
   );
 }

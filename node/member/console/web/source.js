@@ -7,7 +7,7 @@ import { childPrefix, prefixEnd } from './bytes.js';
 
 /**
  * In a keyspace, the version is the revision of the last change.
- * @typedef {{key: Bytes, version: string, expiresAt?: number, lease?: string}} Listed
+ * @typedef {{key: Bytes, version: string, size?: number, expiresAt?: number, lease?: string}} Listed
  */
 /** @typedef {{items: Listed[], hasMore: boolean}} Batch */
 /** @typedef {Listed & {value: Bytes}} Entry */
@@ -22,6 +22,7 @@ import { childPrefix, prefixEnd } from './bytes.js';
 /**
  * @typedef {object} Source
  * @property {string} page
+ * @property {string} [keyspace] Absent for `/v1`.
  * @property {'version' | 'revision'} versionName
  * @property {boolean} hasTtl Whether a write can set a TTL.
  * @property {(prefix: Bytes, start: Bytes, limit: number, isStale: boolean, signal: AbortSignal) => Promise<Batch>} list

@@ -1,25 +1,27 @@
 // The state of the whole store, which all pages share.
 
 import { memo } from './dom.js';
-import { judge } from './health.js';
 import { json } from './http.js';
-import { Poll } from './live.js';
+import { Poll, now } from './live.js';
 import { joinMembers } from './members.js';
+import { Rights } from './rights.js';
+import { describeRole, roleOf } from './role.js';
 import { currentRoute } from './route.js';
 import { Traffic } from './traffic.js';
 
-/** @import { Caller, Overview, Ring, Usage } from '../api.js' */
+/** @import { Caller, Health, Overview, Ring } from '../api.js' */
 
 const INTERVAL_MS = 2000;
 /** The interval for the other pages than the overview, and for large stores. */
 const SLOW_INTERVAL_MS = 5000;
 const LARGE_MEMBERS = 50;
 const RARE_INTERVAL_MS = 60_000;
+/** Age from which a report of the health is no longer shown. */
+const MAX_HEALTH_AGE_MS = 15_000;
 
 export class Store {
   traffic = new Traffic();
   #join = memo(joinMembers);
-  #judge = memo(judge);
 
   /** @param {AbortSignal} signal */
   constructor(signal) {
@@ -30,13 +32,13 @@ export class Store {
     /** @type {Poll<Overview>} */
     this.overview = new Poll(signal, intervalMs, async () => {
       const overview = await json('v1/overview', { signal });
-      this.traffic.add(overview, Date.now());
+      this.traffic.add(overview);
       return overview;
     });
-    /** For the quotas and the keyspaces. @type {Poll<Usage>} */
-    this.usage = new Poll(signal, RARE_INTERVAL_MS, () => json('v1/usage', { query: { limit: '1' }, signal }));
+    /** @type {Poll<Health>} */
+    this.healthPoll = new Poll(signal, intervalMs, () => json('v1/health', { signal }));
     /** @type {Poll<Caller>} */
-    this.caller = new Poll(signal, RARE_INTERVAL_MS, async () => (await json('v1/top', { query: { limit: '1' }, signal })).caller ?? {});
+    this.caller = new Poll(signal, RARE_INTERVAL_MS, () => json('v1/caller', { signal }));
   }
 
   /** Whether the member that served the page does not respond, directly or through a proxy. */
@@ -51,10 +53,18 @@ export class Store {
     return this.ring.value ? this.#join(this.ring.value, overview) : new Map();
   }
 
-  /** Empty while the health is unknown. */
-  get findings() {
-    const { value: ring, error } = this.ring;
-    const hasOverview = this.overview.value || this.overview.error;
-    return ring && !error && hasOverview ? this.#judge(ring, this.members, this.usage.value, this.traffic.samples) : [];
+  /** Absent without a current report. */
+  get health() {
+    const { value, error, time } = this.healthPoll;
+    return !error && !this.isUnreachable && now() - time < MAX_HEALTH_AGE_MS ? value : undefined;
+  }
+
+  /** Absent for a primary. */
+  get role() {
+    return describeRole(roleOf([...this.members.values()]), now());
+  }
+
+  get rights() {
+    return new Rights(this.caller, this.role === undefined);
   }
 }

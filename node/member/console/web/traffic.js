@@ -1,28 +1,36 @@
-// Turns the counters of the members into rates and latencies for the charts.
+// Turns the counters of the members into rates and latencies. They continue the charts after the last period of the timeline.
 
-/** @import { Overview, Report } from '../api.js' */
+/** @import { BusiestClient, Overview, Report } from '../api.js' */
 
 /**
- * Rates for each second. The latencies are absent without requests.
- * @typedef {{time: number, requests: number, errors: number, limited: number, median?: number, p99?: number}} Sample
+ * The latencies are absent without requests.
+ * @typedef {{requests: number, errors: number, limited: number, median?: number, p99?: number, disk?: number}} Values
+ */
+/**
+ * Rates for each second from `start` to `time`, by the clocks of the members.
+ * @typedef {Values & {start: number, time: number, busiest?: BusiestClient}} Sample
  */
 
-export const WINDOW_MS = 600_000;
+const WINDOW_MS = 600_000;
 /** Reports that are further apart give no sample, and the charts have a gap there. */
-export const MAX_GAP_MS = 30_000;
+const MAX_GAP_MS = 30_000;
 
 export class Traffic {
   /** @type {Sample[]} */
   samples = [];
   /** Requests for each second, by the id of the member. @type {Map<string, number>} */
   rates = new Map();
+  /** The time of the last reports, or 0. The clock of the browser can differ. */
+  time = 0;
   /** @type {Map<string, Report>} */
   #reports = new Map();
 
-  /** @param {Overview} overview @param {number} time */
-  add(overview, time) {
+  /** @param {Overview} overview */
+  add(overview) {
     const reports = new Map(overview.members.flatMap(({ id, report }) => (report ? [[id, report]] : [])));
-    const sample = { time, requests: 0, errors: 0, limited: 0 };
+    const times = [...reports.values()].map((report) => report.time_ms).sort((a, b) => a - b);
+    const time = times[times.length >> 1] ?? this.time;
+    const sample = { start: this.time, time, requests: 0, errors: 0, limited: 0 };
     const counts = Array(overview.latency_bounds_ms.length + 1).fill(0);
     const rates = new Map();
     for (const [id, report] of reports) {
@@ -35,8 +43,8 @@ export class Traffic {
       sample.limited += (report.limited - old.limited) / seconds;
       report.latency_counts.forEach((count, index) => (counts[index] += count - old.latency_counts[index]));
     }
-    this.#reports = reports;
-    if (rates.size === 0) return;
+    [this.#reports, this.time] = [reports, time];
+    if (rates.size === 0 || time <= sample.start) return;
     const [median, p99] = [0.5, 0.99].map((share) => quantile(overview.latency_bounds_ms, counts, share));
     this.rates = rates;
     this.samples = [...this.samples.filter((old) => old.time > time - WINDOW_MS), { ...sample, median, p99 }];

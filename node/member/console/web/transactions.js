@@ -66,7 +66,7 @@ function holdsCell(parts) {
   const others = parts.reduce((sum, part) => sum + part.keys, 0) - holds.length;
   const links = holds.map((hold) => {
     const [key, lock] = [field(hold, 'key'), field(hold, 'lock')];
-    return h('a.entry', { href: key ? keyLink('keys', key) : link('locks', { lock }) }, icon(key ? 'key' : 'lock'), name(key || lock));
+    return h('a.entry', { href: key ? keyLink(key) : link('locks', { lock }) }, icon(key ? 'key' : 'lock'), name(key || lock));
   });
   return [
     links,

@@ -34,7 +34,7 @@ pub use listing::Source;
 pub use method::{Method, parse_timeout, unimplemented};
 pub use plan::{Plan, Shape};
 pub use query::key_range;
-pub use results::{Parts, Results};
+pub use results::{OperationWork, Parts, Results};
 pub use splitter::Splitter;
 pub use status::{Code, Status};
 pub use trailers::success_trailers;

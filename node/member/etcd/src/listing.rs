@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use annulus_core::partition::keyspace::{Item, Output, PAGE_BYTES, Page, Read, Scan, View};
+use annulus_core::partition::keyspace::{Item, KeyRange, Output, PAGE_BYTES, Page, Read, Scan, View};
 use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
 
@@ -31,6 +31,9 @@ pub trait Source {
 
     /// Raises the memory of the response to at least this size.
     fn reserve(&mut self, bytes: usize) -> impl Future<Output = Result<(), Status>>;
+
+    /// Reports a part of the work for a range: the keys that a page has visited, or the size of the items that are returned.
+    fn count(&mut self, _range: &KeyRange, _keys: u64, _bytes: usize) {}
 }
 
 /// The keys of one operation.
@@ -48,11 +51,14 @@ pub(crate) struct Listing {
     pub(crate) more: bool,
     /// Size of all items as protobuf.
     pub(crate) bytes: usize,
+    /// Whether the first page was the whole result. Then the source gets no counts.
+    pub(crate) is_whole: bool,
 }
 
 /// A scan in progress.
 struct Pages {
     view: View,
+    range: KeyRange,
     rest: Option<Scan>,
     first: Option<Page>,
     count: u64,
@@ -77,6 +83,7 @@ impl Pages {
                 _ => return Err(Status::UNEXPECTED_OUTPUT),
             },
         };
+        source.count(&self.range, page.count, 0);
         let bytes = page.items.iter().map(weight).sum::<usize>();
         source.reserve(held + COPIES * bytes).await?;
         self.bytes += bytes as u64;
@@ -121,12 +128,26 @@ impl Pages {
 
 impl Listing {
     pub(crate) fn new(query: Query, view: View) -> Self {
-        Self { query, view, items: VecDeque::new(), unread: 0, last: None, count: 0, more: false, bytes: 0 }
+        Self {
+            query,
+            view,
+            items: VecDeque::new(),
+            unread: 0,
+            last: None,
+            count: 0,
+            more: false,
+            bytes: 0,
+            is_whole: false,
+        }
+    }
+
+    pub(crate) fn range(&self) -> &KeyRange {
+        &self.query.scan.range
     }
 
     fn pages(&self, first: Option<Page>) -> Pages {
         let scan = Scan { with_values: self.query.order.is_some_and(Order::needs_values), ..self.query.scan.clone() };
-        Pages { view: self.view, rest: Some(scan), first, count: 0, matched: 0, bytes: 0 }
+        Pages { view: self.view, range: scan.range.clone(), rest: Some(scan), first, count: 0, matched: 0, bytes: 0 }
     }
 
     /// Takes the first page if it is the whole result. Otherwise the listing must be measured.
@@ -138,7 +159,7 @@ impl Listing {
         }
         self.set_counts(page.count, page.matched);
         self.bytes = page.items.iter().map(|item| self.encoded_size(item)).sum();
-        self.items = page.items.into();
+        (self.items, self.is_whole) = (page.items.into(), true);
         true
     }
 
@@ -226,6 +247,9 @@ impl Listing {
             }
         }
         items.iter_mut().filter(|_| !with_values).for_each(|item| item.value.clear());
+        if !self.is_whole {
+            source.count(self.range(), 0, items.iter().map(|item| self.encoded_size(item)).sum());
+        }
         Ok(items)
     }
 

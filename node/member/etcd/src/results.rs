@@ -2,7 +2,7 @@
 
 use std::vec::IntoIter;
 
-use annulus_core::partition::keyspace::{ActionResult, Item, Outcome, PAGE_BYTES, Page};
+use annulus_core::partition::keyspace::{ActionResult, Item, KeyRange, Outcome, PAGE_BYTES, Page};
 use bytes::Bytes;
 
 use crate::format::{Format, List, Message, size_of_field};
@@ -28,6 +28,17 @@ pub struct Results {
 enum Step {
     Txn { succeeded: bool, operations: usize },
     Keys { kind: Kind, revision: u64, listing: Listing },
+}
+
+/// The work of a range, a put or a delete. The numbers are 0 if it needs further pages, because [`Source::count`] gets them then.
+#[derive(Debug, Clone, Copy)]
+pub struct OperationWork<'a> {
+    pub range: &'a KeyRange,
+    pub is_write: bool,
+    /// Number of visited keys.
+    pub keys: u64,
+    /// Size of the returned items as protobuf.
+    pub bytes: usize,
 }
 
 /// A response that is encoded while the client receives it.
@@ -92,6 +103,15 @@ impl Results {
     /// Whether the outcome had all items. Then neither [`Self::measure`] nor [`Self::load`] is needed.
     pub fn is_complete(&self) -> bool {
         self.incomplete.is_empty()
+    }
+
+    /// Returns the work of each operation that ran.
+    pub fn work(&self) -> impl Iterator<Item = OperationWork<'_>> {
+        self.steps.iter().filter_map(|step| {
+            let Step::Keys { kind, listing, .. } = step else { return None };
+            let (keys, bytes) = if listing.is_whole { (listing.count, listing.bytes) } else { (0, 0) };
+            Some(OperationWork { range: listing.range(), is_write: *kind != Kind::Range, keys, bytes })
+        })
     }
 
     /// Finds the counts and the sizes. Returns the size of all items as protobuf.

@@ -201,6 +201,9 @@ pub struct Config {
     /// Whether the client port serves the web console.
     pub console: bool,
     pub slow_request_threshold: SlowThreshold,
+    /// Messages about values in the file that are probably mistakes.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 /// Limits of an overlay. It is written to redb when it reaches its size or its age.
@@ -315,6 +318,8 @@ pub struct Partial {
     pub audit_log: Option<PathBuf>,
     pub console: Option<bool>,
     pub slow_request_threshold: Option<SlowThreshold>,
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 /// A layer of [`Overlay`].
@@ -359,15 +364,17 @@ impl Partial {
     /// Reads settings from a YAML file, which may be empty.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = files::load(path, MAX_FILE_BYTES).map_err(Error::File)?;
-        Self::parse(&text).map_err(|mistake| Error::File(files::Error::mistake(path, mistake)))
+        Self::parse(&text, path).map_err(|mistake| Error::File(files::Error::mistake(path, mistake)))
     }
 
-    fn parse(text: &str) -> Result<Self, Mistake> {
+    fn parse(text: &str, path: &Path) -> Result<Self, Mistake> {
         let documents = Documents::parse(text)?;
         let mut settings = documents.iter();
         let first = settings.next().map_or_else(|| Ok(Self::default()), |settings| settings.read())?;
+        // `--print-config` writes `null` for a setting that is not set.
+        let warnings = documents.warnings().into_iter().filter(|warning| !warning.is_written_null());
         match settings.next() {
-            None => Ok(first),
+            None => Ok(Self { warnings: warnings.map(|warning| warning.in_file(path)).collect(), ..first }),
             Some(second) => Err(second.mistake("the settings must be in one document, without `---` between them")),
         }
     }
@@ -429,6 +436,7 @@ impl Partial {
             audit_log: self.audit_log,
             console: self.console.unwrap_or(true),
             slow_request_threshold: self.slow_request_threshold.unwrap_or(Span(DEFAULT_SLOW_REQUEST_MS)),
+            warnings: self.warnings,
         })
     }
 }

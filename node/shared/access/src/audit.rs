@@ -45,8 +45,11 @@ impl AuditRules {
             }
         }
         let prefixes = || self.keys.iter().chain(self.keyspaces.values().flatten());
-        if prefixes().count() > MAX_AUDITED_PREFIXES {
-            return Err(invalid(format!("at most {MAX_AUDITED_PREFIXES} prefixes can be audited; use shorter ones")));
+        let count = prefixes().count();
+        if count > MAX_AUDITED_PREFIXES {
+            return Err(invalid(format!(
+                "there are {count} prefixes, and at most {MAX_AUDITED_PREFIXES} prefixes can be audited; use shorter ones"
+            )));
         }
         prefixes().try_for_each(|prefix| check_prefix(prefix).map_err(invalid))
     }

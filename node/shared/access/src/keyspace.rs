@@ -16,7 +16,7 @@ use crate::audit::AuditRules;
 use crate::limits::{self, LimitRules};
 use crate::password::{self, Passwords};
 use crate::policy::{Invalid, Policy, check_rule_name};
-use crate::prefix_rule::PrefixRules;
+use crate::prefix_rule::{ALL_KEYSPACES, PrefixRules};
 use crate::rule::{Can, Subject, validate_subjects};
 
 /// Start of the name of a user that can have a keyspace, and no other right. No token can have such a name, and an open store
@@ -118,12 +118,12 @@ impl FullPolicy {
         for (name, validated, subjects, keyspace) in whole.chain(parts) {
             check_rule_name(name)?;
             validated.map_err(|reason| Invalid(format!("rule `{name}`: {reason}")))?;
-            for subject in subjects {
+            for subject in subjects.iter().filter(|_| keyspace != ALL_KEYSPACES) {
                 let (first_rule, first) = *given.entry(subject.to_string()).or_insert((name, keyspace));
                 if first != keyspace {
                     return Err(Invalid(format!(
                         "a subject can have only one keyspace, but `{subject}` gets `{first}` from rule `{first_rule}` and \
-                         `{keyspace}` from rule `{name}`; use a separate subject for each keyspace"
+                         `{keyspace}` from rule `{name}`; use a separate subject for each keyspace, or the keyspace \"*\""
                     )));
                 }
             }

@@ -24,7 +24,7 @@ pub use keyspace::{FullPolicy, KEYSPACE_USER_PREFIX, KeyspaceRule, KeyspaceRules
 pub use limits::{LimitIndex, LimitRule, LimitRules, MAX_QUOTA_PREFIX_BYTES, MAX_QUOTA_PREFIXES, Quota};
 pub use password::{MAX_PASSWORD_BYTES, Password, Passwords};
 pub use policy::{Invalid, Jwk, MAX_POLICY_BYTES, MIN_TOKEN_BYTES, Policy, ServiceAccounts, Token, VersionedPolicy};
-pub use prefix_rule::{ALL_CERTIFICATES, PrefixRule, PrefixRules};
+pub use prefix_rule::{ALL_CERTIFICATES, ALL_KEYSPACES, PrefixRule, PrefixRules};
 pub use rights::{Rights, RuleIndex};
 pub use rule::{Can, Grant, Rule, Subject, check_user_name};
 pub use settings::{ClientTls, Clients, MemberSecurity, MemberTlsStep, Tls};

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 
 use crate::policy::{Invalid, check_rule_name};
@@ -27,7 +28,7 @@ pub struct LimitRule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subjects: Vec<Subject>,
     /// Limit for each subject. At least 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u32>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<Quota>,
@@ -41,9 +42,9 @@ pub struct Quota {
     /// Prefix of keys. Empty: all keys.
     pub keys: String,
     /// Bytes of keys and values, without replication.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub max_keys: Option<u64>,
 }
 

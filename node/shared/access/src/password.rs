@@ -68,7 +68,7 @@ impl Password {
 
 pub(crate) fn validate(passwords: &Passwords) -> Result<(), Invalid> {
     if passwords.len() > MAX_PASSWORDS {
-        return Err(Invalid(format!("a policy has at most {MAX_PASSWORDS} passwords")));
+        return Err(Invalid(format!("a policy has at most {MAX_PASSWORDS} passwords, not {}", passwords.len())));
     }
     for (user, Password { salt, iterations, sha256 }) in passwords {
         check_user_name(user).map_err(|reason| Invalid(format!("passwords: {reason}")))?;

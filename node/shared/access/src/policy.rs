@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -89,7 +90,7 @@ pub struct Token {
     /// SHA-256 of the token, in lower-case hexadecimal digits.
     pub sha256: String,
     /// End of its validity, in seconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<i64>,
 }
 
@@ -125,8 +126,11 @@ impl Policy {
     /// Returns the first validation error. The size is not checked.
     pub fn validate(&self) -> Result<(), Invalid> {
         self.validate_settings().map_err(|reason| Invalid(reason.to_owned()))?;
-        if self.tokens.len() > MAX_TOKENS || self.service_accounts.keys.len() > MAX_KEYS {
-            return Err(Invalid(format!("a policy has at most {MAX_TOKENS} tokens and {MAX_KEYS} public keys")));
+        let (tokens, keys) = (self.tokens.len(), self.service_accounts.keys.len());
+        if tokens > MAX_TOKENS || keys > MAX_KEYS {
+            return Err(Invalid(format!(
+                "a policy has at most {MAX_TOKENS} tokens and {MAX_KEYS} public keys, not {tokens} and {keys}"
+            )));
         }
         let mut users = HashMap::new();
         for (index, Token { user, sha256, .. }) in self.tokens.iter().enumerate() {

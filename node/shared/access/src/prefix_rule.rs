@@ -1,4 +1,4 @@
-//! Rights on parts of a keyspace, and rights for all certificates.
+//! Rights on parts of a keyspace, on all keyspaces, and for all certificates.
 //!
 //! # Why this is not a field of [`KeyspaceRule`](crate::KeyspaceRule)
 //!
@@ -15,17 +15,21 @@ use crate::rule::{Grant, Subject, validate_subjects};
 /// [`PrefixRule`] can name it.
 pub const ALL_CERTIFICATES: &str = "system:certificates";
 
+/// The keyspace of a [`PrefixRule`] that applies to every call that names its keyspace. It never selects one, so its subjects can
+/// also have a keyspace of their own.
+pub const ALL_KEYSPACES: &str = "*";
+
 /// Rules by their names. A rule of another kind with the same name is another part of the same rule.
 pub type PrefixRules = BTreeMap<String, PrefixRule>;
 
-/// Gives rights on prefixes of one keyspace to all subjects.
+/// Gives rights on prefixes of one keyspace, or of all, to all subjects.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PrefixRule {
     /// At least one.
     pub subjects: Vec<Subject>,
-    /// The exact name. The keyspace need not exist yet.
+    /// The exact name, or [`ALL_KEYSPACES`]. The keyspace need not exist yet.
     pub keyspace: String,
     /// At least one. Each has `keys`.
     pub allow: Vec<Grant>,
@@ -37,6 +41,11 @@ impl PrefixRule {
         Self { subjects, keyspace: keyspace.into(), allow }
     }
 
+    /// Whether its keyspace is [`ALL_KEYSPACES`].
+    pub fn is_for_all_keyspaces(&self) -> bool {
+        self.keyspace == ALL_KEYSPACES
+    }
+
     /// Returns the first validation error.
     pub fn validate(&self) -> Result<(), String> {
         if self.subjects.is_empty() || self.allow.is_empty() {
@@ -45,7 +54,11 @@ impl PrefixRule {
         let all = Subject::user(ALL_CERTIFICATES);
         let ordinary = |subject: &Subject| if *subject == all { Subject::user("all") } else { subject.clone() };
         validate_subjects(&Vec::from_iter(self.subjects.iter().map(ordinary)))?;
-        self.keyspace.parse::<Name>().map_err(|error| error.to_string())?;
+        if !self.is_for_all_keyspaces() {
+            self.keyspace.parse::<Name>().map_err(|error| error.to_string())?;
+        } else if self.subjects.contains(&all) {
+            return Err(format!("`{ALL_CERTIFICATES}` can't have a right on all keyspaces; name each user"));
+        }
         self.allow.iter().try_for_each(|grant| match grant.keys {
             Some(_) => grant.validate(),
             None => Err("each right in a keyspace must have `keys`".to_owned()),

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use annulus_types::key::after_prefix;
 
 use crate::keyspace::KeyspaceRule;
-use crate::prefix_rule::{ALL_CERTIFICATES, PrefixRule};
+use crate::prefix_rule::{ALL_CERTIFICATES, ALL_KEYSPACES, PrefixRule};
 use crate::rule::{Can, Grant, Rule, SERVICE_ACCOUNT_PREFIX, Subject};
 
 /// Everything that one subject may do.
@@ -15,6 +15,8 @@ pub struct Rights {
     /// Sorted prefixes of each right. None starts with another one, so only the last prefix before a name can match it.
     prefixes: [Vec<Box<[u8]>>; Can::ALL.len()],
     keyspace: Option<Keyspace>,
+    /// The rights on the keys of every keyspace that a call names.
+    all_keyspaces: Option<Arc<Rights>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,9 +92,14 @@ impl Rights {
         self.keyspace.as_ref().map(|keyspace| (keyspace.name.as_str(), &keyspace.keys))
     }
 
+    /// Returns the rights on the keys of every keyspace. They apply only to calls that name their keyspace.
+    pub fn in_all_keyspaces(&self) -> Option<&Arc<Rights>> {
+        self.all_keyspaces.as_ref()
+    }
+
     /// Whether there is no right at all.
     pub fn is_empty(&self) -> bool {
-        self.prefixes.iter().all(Vec::is_empty) && self.keyspace.is_none()
+        self.prefixes.iter().all(Vec::is_empty) && self.keyspace.is_none() && self.all_keyspaces.is_none()
     }
 
     /// Whether the grant gives nothing beyond these rights.
@@ -126,6 +133,7 @@ struct SubjectRules {
     grants: Vec<Arc<[Grant]>>,
     /// Its name, and the grants in it.
     keyspace: Option<(String, Vec<Arc<[Grant]>>)>,
+    all_keyspaces: Vec<Arc<[Grant]>>,
     rights: OnceLock<Arc<Rights>>,
 }
 
@@ -170,6 +178,10 @@ impl RuleIndex {
         for subject in subjects {
             let own = self.subjects.entry(subject.to_string()).or_default();
             own.rights.take();
+            if keyspace == ALL_KEYSPACES {
+                own.all_keyspaces.push(Arc::clone(grants));
+                continue;
+            }
             let (name, all) = own.keyspace.get_or_insert_with(|| (keyspace.to_owned(), Vec::new()));
             if name == keyspace && all.last().is_none_or(|last| !Arc::ptr_eq(last, grants)) {
                 all.push(Arc::clone(grants));
@@ -190,12 +202,15 @@ impl RuleIndex {
 
     /// The rights of the subject with this name.
     pub fn rights_of(&self, subject: &str) -> Arc<Rights> {
-        let Some(SubjectRules { grants, keyspace, rights }) = self.subjects.get(subject) else { return Arc::default() };
+        let Some(SubjectRules { grants, keyspace, all_keyspaces, rights }) = self.subjects.get(subject) else {
+            return Arc::default();
+        };
         let union = |grants: &[Arc<[Grant]>]| Rights::of(grants.iter().flat_map(|grants| grants.iter()));
         Arc::clone(rights.get_or_init(|| {
             let keyspace =
                 keyspace.as_ref().map(|(name, keys)| Keyspace { name: name.clone(), keys: union(keys).into() });
-            Arc::new(Rights { keyspace, ..union(grants) })
+            let all_keyspaces = (!all_keyspaces.is_empty()).then(|| union(all_keyspaces).into());
+            Arc::new(Rights { keyspace, all_keyspaces, ..union(grants) })
         }))
     }
 
@@ -209,6 +224,6 @@ impl RuleIndex {
             }
             _ => return own,
         };
-        Arc::new(Rights { prefixes: own.prefixes.clone(), keyspace: Some(keyspace) })
+        Arc::new(Rights { keyspace: Some(keyspace), ..Rights::clone(&own) })
     }
 }

@@ -196,7 +196,10 @@ impl Grant {
 
 pub(crate) fn check_prefix(prefix: &str) -> Result<(), String> {
     if prefix.len() > MAX_PREFIX_BYTES {
-        return Err(format!("a prefix has at most {MAX_PREFIX_BYTES} bytes"));
+        return Err(format!(
+            "the prefix has {} bytes, and a prefix has at most {MAX_PREFIX_BYTES} bytes",
+            prefix.len()
+        ));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::text;
 pub struct Coverage {
     /// Number of members of the store.
     pub members: usize,
-    /// Names of the members that did not respond. The requests that they have received are not included.
+    /// Names of the members that did not respond. Their records are missing.
     pub missing: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ pub struct Client {
     pub agent: Option<String>,
 }
 
-/// The busiest names of a store. Each list starts with the most requests. Under load, the rates are estimated from samples.
+/// The busiest names of a store. Each list starts with the most requests, unless `sort` selects another order. Under load, the rates are estimated from samples.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Top {
@@ -60,8 +60,21 @@ pub struct Top {
     pub subjects: Vec<TopRow>,
     /// Keys whose conditions have failed, or whose transactions had to be repeated.
     pub conflicts: Vec<TopRow>,
+    /// Names of the lists that have more rows than the response.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cut_lists: Vec<String>,
     #[serde(default)]
     pub caller: Identity,
+}
+
+names! {
+    /// The rate that orders the lists of `top`.
+    TopSort {
+        Load = "load",
+        Requests = "requests",
+        Bytes = "bytes",
+        Keys = "keys",
+    }
 }
 
 /// The sender of this request.
@@ -89,12 +102,15 @@ pub struct TopRow {
     pub keyspace: Option<String>,
     pub requests_per_second: f64,
     pub writes_per_second: f64,
-    /// Size of the values that are written or read.
+    /// Size of the written values, and of the keys and values that reads and watches return.
     pub bytes_per_second: f64,
-    /// The client that sends most of the requests. If no client sends more than half, it is one of them.
+    /// Number of keys that requests visit, also if they only count them, and of the events of watches.
+    #[serde(default)]
+    pub keys_per_second: f64,
+    /// The client that causes most of the rate that `sort` selects. If no client causes more than half, it is one of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Client>,
-    /// Lower bound of the requests per second of `client`.
+    /// Lower bound of that rate for `client`. Without `sort`, these are its requests per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_min_per_second: Option<f64>,
 }
@@ -167,7 +183,8 @@ pub struct AuditLog {
 }
 
 names! {
-    /// `update` is a put that keeps the expiry time. `delete_prefix` names one of the deleted keys.
+    /// `update` is a put that keeps the expiry time. `delete_prefix` names one of the deleted keys. `revoke` names a key
+    /// that was deleted with its lease.
     #[cfg_attr(test, schemars(inline))]
     AuditAction {
         Put = "put",
@@ -177,6 +194,7 @@ names! {
         Delete = "delete",
         DeletePrefix = "delete_prefix",
         DeleteRange = "delete_range",
+        Revoke = "revoke",
     }
 }
 
@@ -235,6 +253,25 @@ impl Top {
     pub fn lists_mut(&mut self) -> [&mut Vec<TopRow>; 6] {
         let Self { keys, prefixes, locks, keyspaces, subjects, conflicts, .. } = self;
         [keys, prefixes, locks, keyspaces, subjects, conflicts]
+    }
+}
+
+impl TopSort {
+    /// Returns the rate or the count that it selects. In the load, 1 KiB and 10 visited keys each count as one request.
+    pub fn select(self, requests: f64, bytes: f64, keys: f64) -> f64 {
+        match self {
+            Self::Load => requests + bytes / 1024.0 + keys / 10.0,
+            Self::Requests => requests,
+            Self::Bytes => bytes,
+            Self::Keys => keys,
+        }
+    }
+}
+
+impl TopRow {
+    /// Returns the requests, bytes and visited keys as one rate. See [`TopSort::select`].
+    pub fn load(&self) -> f64 {
+        TopSort::Load.select(self.requests_per_second, self.bytes_per_second, self.keys_per_second)
     }
 }
 

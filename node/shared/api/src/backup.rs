@@ -2,6 +2,7 @@
 
 use annulus_types::id::{ClusterId, MomentId};
 use annulus_types::keyspace::{RequestLimits, Settings};
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Id;
@@ -19,7 +20,7 @@ pub const MAX_KEEP_MS: u64 = 24 * 3600 * 1000;
 pub struct Keep {
     /// Time until the moment ends.
     #[cfg_attr(test, schemars(range(min = 1, max = MAX_KEEP_MS), extend("default" = DEFAULT_KEEP_MS)))]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
 }
 
@@ -175,10 +176,10 @@ pub struct KeyspaceLoadBegin {
     pub quota_bytes: u64,
     pub history_ms: u64,
     /// As in the settings of a keyspace.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub max_request_bytes: Option<u64>,
     /// As in the settings of a keyspace.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub max_txn_ops: Option<u64>,
 }
 

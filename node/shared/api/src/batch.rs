@@ -1,11 +1,10 @@
 //! Bodies of `POST /v1/batch`.
-//!
-//! A request rejects `null` for an option of a write, because JavaScript writes NaN in that way, and scripts an unset variable.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use annulus_types::id::MemberId;
+use annulus_types::not_null;
 use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -133,10 +132,6 @@ pub struct BatchWrite {
     /// Replaces the parameter `timeout` for this item.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-}
-
-fn not_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(from).map(Some)
 }
 
 /// The response that an item would get as a single request. A get with the status 200 has `value`, `value_base64` or

@@ -19,6 +19,9 @@ pub struct Item<'a> {
     /// Remaining time to live. Omitted if the key does not expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Size of the value. Only in a listing with `sizes=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_bytes: Option<u64>,
     // The value must be the last field, because a member streams it in pieces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<Cow<'a, str>>,

@@ -1,6 +1,7 @@
 //! Administration of keyspaces.
 
 use annulus_types::keyspace::RequestLimits;
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 
 /// The settings and the size of a keyspace.
@@ -60,16 +61,16 @@ pub struct KeyspaceList {
 #[serde(deny_unknown_fields)]
 pub struct KeyspaceSettings {
     /// Limit on the size of the current keys and leases, from 1 MiB to 64 GiB. The default is 2 GiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
     /// Age at which revisions are compacted, from ten seconds to ten years. The default is one hour.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub history_ms: Option<u64>,
     /// Limit on the size of a request of the KV service, from 1.5 MiB, the default, to 32 MiB. Only from format level 16.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub max_request_bytes: Option<u64>,
     /// Limit on the comparisons of a transaction, and on the operations in each branch, from 128, the default, to 10,000. Only from
     /// format level 16.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub max_txn_ops: Option<u64>,
 }

@@ -11,6 +11,7 @@
 //! # Invariants
 //!
 //! - A request rejects unknown fields, so that no server ignores a requirement of its client.
+//! - A request rejects `null` for a number, unless its schema is `nullable`. See [`annulus_types::not_null`].
 //! - A response ignores unknown fields. A field that not all releases send has a default. A name that later releases can
 //!   extend is text, so that the reader decides what an unknown one means.
 //! - The types check only the form of the JSON. The member checks limits and combinations, because its errors name the remedy.
@@ -19,19 +20,25 @@
 
 pub mod activity;
 pub mod admin;
+pub mod agent;
 pub mod backup;
 pub mod batch;
 mod bounded_list;
+pub mod caller;
 pub mod check;
 pub mod fault;
 pub mod header;
+pub mod health;
 mod id;
+pub mod json;
 pub mod key;
 pub mod keyspace;
+pub mod keyspace_keys;
 pub mod lock;
 mod names;
 pub mod openapi;
 pub mod overview;
+pub mod owners;
 mod page;
 pub mod plan;
 pub mod problem;
@@ -41,6 +48,7 @@ pub mod role;
 pub mod route;
 pub mod sidecar;
 pub mod text;
+pub mod timeline;
 pub mod txn;
 pub mod usage;
 pub mod watch;

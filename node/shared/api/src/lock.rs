@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use annulus_types::lock;
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
@@ -49,7 +50,7 @@ pub struct LockWish<'a> {
     pub ttl_ms: Number,
     /// Maximum time to wait for the lock. If omitted or 0, the request does not wait.
     #[cfg_attr(test, schemars(with = "u64", range(max = lock::MAX_WAIT_MS)))]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<Number>,
     #[cfg_attr(test, schemars(with = "LockMode"))]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::Id;
 use crate::check::Integrity;
 use crate::role::LocalRole;
+use crate::usage::KeyspaceUsage;
 
 /// The state of all members. It can be a second old.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -16,6 +17,9 @@ pub struct Overview {
     /// The newest backup that a responding member knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackup>,
+    /// The newest point of a continuous archive that a responding member knows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_point: Option<LastPoint>,
     pub members: Vec<OverviewMember>,
     /// The faults in the store that this member knows. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -32,6 +36,25 @@ pub struct LastBackup {
     pub finished_ms: u64,
 }
 
+/// A state of the store that a continuous archive has stored. An idle store also gets new points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LastPoint {
+    /// Time of the state, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+/// The progress of a continuous archive. Both times are in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[serde(deny_unknown_fields)]
+pub struct ArchiveProgress {
+    /// Time at which the backup `id` was complete.
+    pub finished_ms: u64,
+    /// Time of the newest point that can be restored.
+    pub point_ms: u64,
+}
+
 /// Reports that a backup is complete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -39,6 +62,9 @@ pub struct LastBackup {
 pub struct BackupFinished {
     #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
     pub id: String,
+    /// Present if the backup is the newest one of a continuous archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveProgress>,
 }
 
 /// A member with its report, or with the reason why there is none.
@@ -74,6 +100,8 @@ pub struct MemberReport {
     pub integrity: Option<Integrity>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_point: Option<LastPoint>,
     /// Omitted if the member has no partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<LocalRole>,
@@ -86,4 +114,38 @@ pub struct MemberReport {
     pub limited: u64,
     /// Number of requests up to each bound and above the one before it. The last number has the slower ones.
     pub latency_counts: Vec<u64>,
+    /// Time for which it has not been ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_ready_ms: Option<u64>,
+    /// Start of the validity of its certificate, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_issued_ms: Option<i64>,
+    /// The reason why it can't use its newest certificate files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_problem: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recent: Option<RecentRequests>,
+    /// Number of its starts in the last ten minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recent_starts: Option<u64>,
+    /// Omitted by older releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub full_keyspaces: Option<FullKeyspaces>,
+}
+
+/// The requests of a member's last complete ten seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct RecentRequests {
+    pub requests: u64,
+    pub errors: u64,
+}
+
+/// The keyspaces that a member leads, and that use at least 80 % of their quota.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct FullKeyspaces {
+    /// At most 64.
+    pub fullest: Vec<KeyspaceUsage>,
+    pub count: usize,
 }

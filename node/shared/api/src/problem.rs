@@ -84,6 +84,10 @@ kinds! {
     TxnNotFound "txn-not-found" 404 "The transaction is not known";
     /// The store has no keyspace with this name.
     KeyspaceNotFound "keyspace-not-found" 404 "The keyspace does not exist";
+    /// The keyspace has no such lease.
+    LeaseNotFound "lease-not-found" 404 "The lease does not exist";
+    /// No open watch has this id.
+    WatchNotFound "watch-not-found" 404 "The watch is not open";
     /// The path does not take this method.
     MethodNotAllowed "method-not-allowed" 405 "The method is not allowed";
     /// The body did not arrive in time.
@@ -210,6 +214,8 @@ kinds! {
     NotPrimary "not-primary" 503 "The store is no longer the primary";
     /// The member is not ready.
     NotReady "not-ready" 503 "The server is not ready";
+    /// An administrator has ended the watch.
+    WatchEnded "watch-ended" 503 "The watch was ended";
     /// The connection limit is reached.
     TooManyConnections "too-many-connections" 503 "Too many connections are open";
     /// The write may or may not have been done.

@@ -3,6 +3,7 @@
 use annulus_types::id::ClusterId;
 use annulus_types::keyspace::{RequestLimits, Settings};
 use annulus_types::keyspace_record::Summary;
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Id;
@@ -119,7 +120,7 @@ pub struct RoleChange {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keyspaces: Vec<PlannedKeyspace>,
     /// For `promote`: all later versions, tokens and revisions are higher.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
 }
 

@@ -223,6 +223,51 @@ routes! {
         name: "overview", path: "/v1/overview", ports: MEMBER, relay: Relay::None,
         operations: const { &[operation("GET", Right::Metrics)] },
     }
+    /// The findings about the health of the store.
+    StoreHealth {
+        name: "health_findings", path: "/v1/health", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The load and the events of the last hours.
+    Timeline {
+        name: "timeline", path: "/v1/timeline", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Metrics)] },
+    }
+    /// The sender of the request, and its rights.
+    Caller {
+        name: "caller", path: "/v1/caller", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The open watches.
+    Watches {
+        name: "watches", path: "/v1/watches", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// An open watch.
+    OpenWatch {
+        name: "open_watch", path: "/v1/watches/{id}", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("DELETE", Right::EachOperation)] },
+    }
+    /// The names and sizes of a keyspace's keys.
+    KeyspaceKeys {
+        name: "keyspace_keys", path: "/v1/keyspaces/{name}/keys", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The leases of a keyspace.
+    KeyspaceLeases {
+        name: "keyspace_leases", path: "/v1/keyspaces/{name}/leases", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect), operation("DELETE", Right::EachOperation)] },
+    }
+    /// The locks and elections of a keyspace.
+    KeyspaceLocks {
+        name: "keyspace_locks", path: "/v1/keyspaces/{name}/locks", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
+    /// The times of a keyspace's revisions.
+    KeyspaceRevisions {
+        name: "keyspace_revisions", path: "/v1/keyspaces/{name}/revisions", ports: MEMBER, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Connect)] },
+    }
     /// A redirect to the web console.
     Console {
         name: "console", path: "/ui", ports: &[Port::Client], relay: Relay::None,

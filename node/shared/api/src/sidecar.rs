@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use annulus_types::id::ClusterId;
+use annulus_types::not_null;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,7 @@ names! {
 pub struct PodLockWish {
     pub owner: Option<String>,
     pub ttl_ms: u64,
+    #[serde(default, deserialize_with = "not_null")]
     pub wait_ms: Option<u64>,
     pub mode: Option<String>,
     pub description: Option<String>,
@@ -91,5 +93,11 @@ mod tests {
             renewal: Some("pod".into()),
         };
         serde_json::from_value::<PodLockWish>(serde_json::to_value(wish).unwrap()).unwrap();
+    }
+
+    #[test]
+    fn a_sidecar_does_not_take_null_for_no_wait() {
+        let error = crate::json::parse::<PodLockWish>(br#"{"ttl_ms": 1000, "wait_ms": null}"#).unwrap_err();
+        assert_eq!(error.field(), Some("wait_ms"));
     }
 }

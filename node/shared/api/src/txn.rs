@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use annulus_types::not_null;
 use annulus_types::txn::MAX_OPERATIONS;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
@@ -55,7 +56,7 @@ fn is_empty<List: Default + PartialEq>(list: &List) -> bool {
 /// hold it.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, bound(deserialize = "Unsigned: Deserialize<'de>"))]
 pub struct TxnCondition<Unsigned = u64> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -63,7 +64,7 @@ pub struct TxnCondition<Unsigned = u64> {
     pub key_base64: Option<String>,
     /// The key must have this version. With 0, the key must not exist.
     #[cfg_attr(test, schemars(extend("format" = "int64")))]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub version: Option<Unsigned>,
     /// If true, the key must exist. If false, it must not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,7 +79,7 @@ pub struct TxnCondition<Unsigned = u64> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock_base64: Option<String>,
     #[cfg_attr(test, schemars(extend("format" = "int64")))]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub token: Option<Unsigned>,
 }
 
@@ -101,7 +102,7 @@ pub struct TxnOperation<Unsigned = u64, Signed = i64, Text = String> {
 /// Writes a value.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, bound(deserialize = "Unsigned: Deserialize<'de>, Text: Deserialize<'de>"))]
 pub struct TxnPut<Unsigned = u64, Text = String> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -113,7 +114,7 @@ pub struct TxnPut<Unsigned = u64, Text = String> {
     pub value_base64: Option<String>,
     /// Time to live. The key never expires early.
     #[cfg_attr(test, schemars(range(min = 1, max = annulus_types::key::MAX_TTL_MS)))]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<Unsigned>,
     /// Preserves the current expiry time, if any. Cannot be combined with `ttl_ms`.
     #[cfg_attr(test, schemars(extend("enum" = [KEEP_TTL])))]
@@ -125,14 +126,14 @@ pub struct TxnPut<Unsigned = u64, Text = String> {
 /// with 409 `update-unfinished` while any member runs an older release.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, bound(deserialize = "Signed: Deserialize<'de>"))]
 pub struct TxnIncrement<Signed = i64> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_base64: Option<String>,
     /// The amount to add, 1 by default. It can be negative.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub by: Option<Signed>,
 }
 

@@ -6,8 +6,8 @@ use crate::activity::Named;
 use crate::names::names;
 
 names! {
-    /// `estimate`: computed from a sample of the partitions. `at_least`: no partition could be read completely in time, so only
-    /// the keys that were seen are included.
+    /// `estimate`: computed from a sample of the partitions. `at_least`: the time was too short for a sample or for a
+    /// keyspace, so only the keys that were seen are included.
     #[cfg_attr(test, schemars(inline))]
     Accuracy {
         Exact = "exact",
@@ -41,9 +41,24 @@ pub struct Usage {
     /// The sum of all further entries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rest: Option<Amount>,
+    /// Up to ten keys, the largest first.
+    #[serde(default)]
+    pub largest: Vec<LargeKey>,
+    /// Whether all keys were compared. If not, a larger key can be missing.
+    #[serde(default)]
+    pub largest_is_complete: bool,
+    /// The whole keyspace as its quota counts it. Only with the parameter `keyspace`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<KeyspaceUsage>,
     /// The largest keyspaces that the caller may see. Only for the empty prefix. `total` does not include them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keyspaces: Vec<KeyspaceUsage>,
+    /// Number of further keyspaces that the caller may see. Omitted if it is 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub more_keyspaces: u64,
+    /// Number of partitions that did not respond. Their keys and keyspaces are missing. Omitted if it is 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unavailable_partitions: u64,
     /// The quotas that apply to the prefix or to a part of it.
     #[serde(default)]
     pub quotas: Vec<QuotaUsage>,
@@ -60,6 +75,16 @@ pub struct UsageEntry {
     pub amount: Amount,
 }
 
+/// One of the largest keys.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct LargeKey {
+    #[serde(flatten)]
+    pub name: Named,
+    /// Size of the key and its value. An expiry time counts as 8 bytes.
+    pub bytes: u64,
+}
+
 /// The size of a keyspace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
@@ -68,6 +93,9 @@ pub struct KeyspaceUsage {
     pub keys: u64,
     /// Size of the current keys and leases.
     pub bytes: u64,
+    /// The part of `bytes` that is not in keys and values: a fixed size for each key and each lease.
+    #[serde(default)]
+    pub overhead_bytes: u64,
     /// Size of the earlier revisions.
     pub history_bytes: u64,
     /// Limit on `bytes`.
@@ -87,4 +115,8 @@ pub struct QuotaUsage {
     pub max_keys: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }

@@ -14,7 +14,7 @@ use crate::advance::{Advance, Cause, Position};
 use crate::chain;
 use crate::error::Error;
 use crate::mark::MarkReader;
-use crate::model::{Backup, ChainPosition, Mark, Moment, Target};
+use crate::model::{Backup, ChainPosition, Mark, Moment, Point, Target};
 use crate::names::{self, BACKUPS};
 use crate::repository::Repository;
 use crate::roles::RoleLog;
@@ -25,6 +25,8 @@ const MAX_MARK_BYTES: u64 = 8 * 1024 * 1024;
 const MARKS_PER_LISTING: u64 = 100;
 /// Interval of the listings of all marks, while the standby's chain does not continue.
 const SEARCH_EVERY: Duration = Duration::from_secs(60);
+/// The first interval after a backup without a chain, which then doubles. A running archiver soon has a later point.
+const FIRST_SEARCH_AFTER: Duration = Duration::from_secs(2);
 
 /// The limits on the next point.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +60,8 @@ pub struct Tail {
     backups: Vec<Backup>,
     /// The last point that was returned, with its moment.
     last: Option<(Position, Moment)>,
+    /// The time at which it was returned.
+    last_at: Instant,
     /// The time of a search without a result, and the number of backups that it could use.
     searched: Option<(Instant, usize)>,
 }
@@ -65,7 +69,8 @@ pub struct Tail {
 impl Tail {
     /// Sends no request.
     pub fn new(repository: &Repository) -> Self {
-        Self { repository: repository.clone(), listed: Vec::new(), backups: Vec::new(), last: None, searched: None }
+        let (listed, backups, last, searched) = Default::default();
+        Self { repository: repository.clone(), listed, backups, last, last_at: Instant::now(), searched }
     }
 
     /// Reads the backups again if they have changed.
@@ -141,6 +146,12 @@ impl Tail {
         let later = self.usable(wanted).filter(|backup| backup.moment.highest_version() > version);
         let later = later.filter(|backup| wanted.leaves_chain || backup.chain.is_some());
         let point = match later.max_by_key(|backup| backup.moment.highest_version()) {
+            Some(backup)
+                if cause != Cause::Damage
+                    && let Some(point) = self.chained_after(backup, &target).await =>
+            {
+                point
+            }
             Some(backup) => self.repository.point(backup.clone(), Vec::new()).await?,
             None if cause == Cause::Damage => return Ok(None),
             None => self.repository.resolve_in(Some(wanted.store), &target).await?,
@@ -150,6 +161,16 @@ impl Tail {
         }
         let advance = Advance::of_point(&self.repository, point, wanted.after, cause).await?;
         Ok(Some(self.keep(advance)))
+    }
+
+    /// Returns the point of a chain that replaces a backup without one. That backup would lead to no further point.
+    async fn chained_after(&self, backup: &Backup, target: &Target) -> Option<Point> {
+        if backup.chain.is_some() || !self.has_chain(&backup.moment.store) {
+            return None;
+        }
+        // If the chain has a gap or is damaged, the backup is still useful.
+        let point = self.repository.resolve_in(Some(&backup.moment.store), target).await.ok()?;
+        (point.backup.chain.is_some() && point.highest_version >= backup.moment.highest_version()).then_some(point)
     }
 
     /// Makes the next call search the whole archive, if the standby's chain does not continue.
@@ -221,7 +242,10 @@ impl Tail {
         let later = self.usable(wanted).filter(|backup| backup.moment.highest_version() > version);
         let later = later.filter(|backup| wanted.leaves_chain || backup.chain.is_some()).count();
         let (since, searched) = *self.searched.get_or_insert((Instant::now(), 0));
-        if !has_gap && later == searched && since.elapsed() < SEARCH_EVERY {
+        let awaits_chain = wanted.after.is_some_and(|after| after.chain.is_empty()) && self.has_chain(wanted.store);
+        let waited = since.saturating_duration_since(self.last_at);
+        let pause = if awaits_chain { waited.clamp(FIRST_SEARCH_AFTER, SEARCH_EVERY) } else { SEARCH_EVERY };
+        if !has_gap && later == searched && since.elapsed() < pause {
             return Ok(None);
         }
         let found = self.full(wanted, cause).await?;
@@ -240,6 +264,7 @@ impl Tail {
 
     fn keep(&mut self, advance: Advance) -> Advance {
         (self.last, self.searched) = (Some((advance.position.clone(), advance.moment.clone())), None);
+        self.last_at = Instant::now();
         advance
     }
 

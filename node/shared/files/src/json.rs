@@ -17,8 +17,11 @@ pub fn explain_object(bytes: &[u8], message: &str) -> Mistake {
     }
 }
 
-/// Converts a serde_json message such as `expected value at line 1 column 7` into a [`Mistake`].
+/// Converts a serde_json message such as `expected value at line 1 column 7` into a [`Mistake`]. The message about an invalid value
+/// can start with its field in backticks.
 pub fn explain(text: &str, message: &str) -> Mistake {
+    let field_end = message.find("`: invalid ").filter(|_| message.starts_with('`'));
+    let (field, message) = message.split_at(field_end.map_or(0, |end| end + "`: ".len()));
     let (message, place) = message.rsplit_once(" at line ").unwrap_or((message, ""));
     let mut numbers = place.split(" column ").map(|number| number.parse().unwrap_or(1_usize));
     let (line, column) = (numbers.next().unwrap_or(1), numbers.next().unwrap_or(1));
@@ -39,7 +42,19 @@ pub fn explain(text: &str, message: &str) -> Mistake {
         Some('/' | '#') => "; JSON has no comments",
         _ => "",
     };
-    Mistake::at(text, at, wording::plain(message) + hint)
+    Mistake::at(text, at, format!("{field}{}{hint}", reason(message)))
+}
+
+fn reason(message: &str) -> String {
+    let plain = wording::plain(message);
+    match plain.strip_suffix("an empty value").filter(|_| message.starts_with("invalid type: null")) {
+        Some(start) if start.contains("number") => {
+            format!(
+                "{start}null. JavaScript writes NaN and Infinity as null. If the field has a default, omit it to get that"
+            )
+        }
+        _ => plain,
+    }
 }
 
 /// Returns the byte offset of a list item, such as `then[2]`, in a valid JSON object.
@@ -92,6 +107,13 @@ mod tests {
         for nowhere in ["then[3]", "if[1]", "else[0]", "id[0]", "then", "", "then[x]"] {
             assert_eq!(found(nowhere), None, "{nowhere}");
         }
+    }
+
+    #[test]
+    fn null_for_a_number_is_explained_with_its_field() {
+        let mistake = explain(r#"{"by": null}"#, "`by`: invalid type: null, expected i64 at line 1 column 11");
+        let start = "line 1, column 11: `by`: a whole number is expected, not null. JavaScript writes NaN";
+        assert!(mistake.to_string().starts_with(start), "{mistake}");
     }
 
     #[test]

@@ -21,6 +21,7 @@ use annulus_api::batch::{BatchItem, BatchResult, BatchWrite, RESULTS_TYPE};
 use annulus_api::text;
 use annulus_api::txn::KEEP_TTL;
 use annulus_types::key::{MAX_BATCH_ITEMS, MAX_IDEMPOTENCY_KEY_BYTES};
+use annulus_types::quantity::readable;
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use serde::Serialize;
@@ -58,7 +59,9 @@ pub fn admit(items: &Items, memory: &Memory, reservation: &mut Reservation) -> R
     if needed > limit {
         let server = memory.server;
         let detail = format!(
-            "the batch needs {needed} bytes, and this {server} has {limit}; send fewer items; nothing was changed"
+            "the batch needs {} of memory, and this {server} has {}; send fewer items; nothing was changed",
+            readable(needed as u64),
+            readable(limit as u64)
         );
         return Err(Problem::new(Kind::BodyTooLarge, detail).with("limit", limit));
     }

@@ -23,6 +23,7 @@ use std::time::Duration;
 use http::header::CACHE_CONTROL;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -91,6 +92,8 @@ pub struct Connection {
     head_sent: Notify,
     /// See [`Self::go_away`].
     pub(crate) going_away: Notify,
+    /// See [`Self::abort`].
+    aborted: Notify,
 }
 
 #[derive(Debug)]
@@ -155,6 +158,7 @@ impl Connection {
             unread: (!is_http1).then(UnreadParts::new),
             head_sent: Notify::new(),
             going_away: Notify::new(),
+            aborted: Notify::new(),
         })
     }
 
@@ -171,6 +175,16 @@ impl Connection {
     /// Asks an HTTP/2 client to send further requests on a new connection. Open requests continue.
     pub fn go_away(&self) {
         self.going_away.notify_one();
+    }
+
+    /// Closes a connection that sends the body of a sink, also while its client does not read. Its other requests fail.
+    pub fn abort(&self) {
+        self.aborted.notify_one();
+    }
+
+    /// Waits for [`Self::abort`].
+    pub(crate) fn aborted(&self) -> Notified<'_> {
+        self.aborted.notified()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -77,7 +77,11 @@ where
         intake.start_round();
         serving.as_mut().poll(cx)
     });
-    Ok(ended.await?.inspect_err(|error| log_violation(error, connection)))
+    tokio::select! {
+        biased;
+        ended = ended => Ok(ended?.inspect_err(|error| log_violation(error, connection))),
+        () = connection.aborted() => Err(io::ErrorKind::ConnectionAborted.into()),
+    }
 }
 
 /// Logs the error if h2 has ended the connection because of the client's frames. Such a client usually reconnects without a message.

@@ -63,4 +63,4 @@ pub use quota::{Quota, Reservation};
 pub use reported::ReportedProblems;
 pub use request_body::{BodyError, RequestBody};
 pub use response::Response;
-pub use sink::Sink;
+pub use sink::{Backlog, Sink};

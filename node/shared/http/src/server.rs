@@ -268,10 +268,7 @@ impl Accepted {
             return drop(upgrade.send(Upgraded { stream, write_timeout: timeouts.write, connection }));
         }
         let error = match ended {
-            Ok(Some(handover)) => {
-                let Err(error) = handover.send(&mut stream, timeouts.write).await else { return };
-                return tracing::debug!(%error, "a connection ended with an error");
-            }
+            Ok(Some(handover)) => return send_handover(handover, &mut stream, timeouts.write, &connection).await,
             ended => ended.err(),
         };
         if let Some(error) = error.filter(|error| error.is_parse() && !held_back.is_empty()) {
@@ -319,6 +316,16 @@ where
                 serving.as_mut().graceful_shutdown();
             }
         }
+    }
+}
+
+async fn send_handover(handover: Handover, stream: &mut Stream, write_timeout: Duration, connection: &Connection) {
+    tokio::select! {
+        biased;
+        sent = handover.send(stream, write_timeout) => if let Err(error) = sent {
+            tracing::debug!(%error, "a connection ended with an error");
+        },
+        () = connection.aborted() => {}
     }
 }
 

@@ -18,6 +18,17 @@ pub struct Sink {
     window: Arc<Semaphore>,
 }
 
+/// Shows whether a sink has an unsent part. Unlike a clone of the sink, it does not delay the end of the body.
+#[derive(Debug, Clone)]
+pub struct Backlog(Arc<Semaphore>);
+
+impl Backlog {
+    /// Whether all parts are written to the socket.
+    pub fn is_empty(&self) -> bool {
+        self.0.available_permits() > 0
+    }
+}
+
 struct Unsent {
     text: Bytes,
     _permit: OwnedSemaphorePermit,
@@ -34,6 +45,11 @@ impl Sink {
     pub fn new(patience: Patience) -> (Self, Body) {
         let (parts, receiver) = mpsc::channel(1);
         (Self { parts, window: Arc::new(Semaphore::new(1)) }, Body::of_sink(receiver, patience))
+    }
+
+    /// Returns a view for other tasks.
+    pub fn backlog(&self) -> Backlog {
+        Backlog(Arc::clone(&self.window))
     }
 
     /// Waits until the previous part is written to the socket.

@@ -5,6 +5,7 @@
 use std::borrow::BorrowMut;
 use std::time::Duration;
 
+use annulus_types::quantity::readable;
 use bytes::{Bytes, BytesMut};
 use http::Version;
 use http::header::EXPECT;
@@ -44,7 +45,7 @@ pub async fn read(mut body: impl BorrowMut<RequestBody>, limits: Limits<'_>) -> 
     let limits = Limits { bytes: limits.bytes.min(limits.memory.quota.limit()), ..limits };
     let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     if declared > limits.bytes {
-        return Err(too_large(limits.bytes));
+        return Err(too_large(limits.bytes, body.size_hint().exact()));
     }
     let mut reservation = limits.memory.reserve(declared).map_err(Problem::closing)?;
     let body = collect(body, declared, limits, &mut reservation).await?;
@@ -129,7 +130,7 @@ async fn collect(
         total = total.saturating_add(data.len());
         pace.count(data.len());
         if total > limits.bytes {
-            return Err(too_large(limits.bytes));
+            return Err(too_large(limits.bytes, None));
         }
         if total > reserved {
             if !reservation.grow(total - reserved) {
@@ -162,7 +163,24 @@ pub fn unreadable(error: &BodyError) -> Problem {
     }
 }
 
-/// The problem of a body with more bytes than the limit.
-pub fn too_large(limit: usize) -> Problem {
-    Problem::new(Kind::BodyTooLarge, format!("the body has more than {limit} bytes")).with("limit", limit).closing()
+/// The problem of a body with more bytes than the limit. `found` is its size, if the client has declared it.
+pub fn too_large(limit: usize, found: Option<u64>) -> Problem {
+    exceeded("the body", limit, found, "send less; nothing was changed").closing()
+}
+
+/// The problem of a body or a value, named `what`, with more bytes than the limit.
+pub fn exceeded(what: &str, limit: usize, found: Option<u64>, remedy: &str) -> Problem {
+    let most = readable(limit as u64);
+    let problem = |detail: String| Problem::new(Kind::BodyTooLarge, detail).with("limit", limit);
+    match found {
+        Some(bytes) => {
+            problem(format!("{what} has {}, and the limit is {most}; {remedy}", readable(bytes))).with("found", bytes)
+        }
+        None => problem(format!("{what} has more than the limit of {most}; {remedy}")),
+    }
+}
+
+/// Returns the size in a problem of [`exceeded`], if it is known.
+pub fn found_bytes(problem: &Problem) -> Option<u64> {
+    problem.body().other.get("found")?.as_u64()
 }

@@ -74,7 +74,7 @@ impl Upgrade {
 }
 
 async fn relay(
-    Upgraded { stream, write_timeout, connection: _place }: Upgraded,
+    Upgraded { stream, write_timeout, connection }: Upgraded,
     messages: mpsc::Sender<Bytes>,
     mut parts: mpsc::Receiver<Part>,
     patience: Patience,
@@ -105,6 +105,7 @@ async fn relay(
     };
     let read = tokio::select! {
         read = &mut reading => read,
+        () = connection.aborted() => return Ok(()),
         written = writing => {
             written?;
             // Unread messages would cause a reset, which can destroy the last line.

@@ -8,6 +8,7 @@ pub mod keyspace;
 pub mod keyspace_record;
 pub mod lock;
 pub mod member;
+mod optional;
 pub mod quantity;
 pub mod record;
 pub mod ring;
@@ -15,4 +16,5 @@ pub mod tally;
 pub mod txn;
 mod unknown;
 
+pub use optional::not_null;
 pub use unknown::UnknownCause;

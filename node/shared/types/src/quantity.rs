@@ -15,6 +15,19 @@ pub fn text(bytes: u64) -> String {
     exact.next().map_or_else(|| bytes.to_string(), |(unit, shift)| format!("{}{unit}", bytes >> shift))
 }
 
+/// Formats a size for a message: `31 bytes`, `10 KiB`, `19.5 KiB (20000 bytes)`. Different sizes never get the same text.
+pub fn readable(bytes: u64) -> String {
+    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    let Some((unit, shift)) = units.into_iter().find(|(_, shift)| bytes >> shift > 0) else {
+        return format!("{bytes} {}", if bytes == 1 { "byte" } else { "bytes" });
+    };
+    if bytes.trailing_zeros() >= shift {
+        return format!("{} {unit}", bytes >> shift);
+    }
+    let tenths = (u128::from(bytes) * 10 + (1 << (shift - 1))) >> shift;
+    format!("{}.{} {unit} ({bytes} bytes)", tenths / 10, tenths % 10)
+}
+
 /// Parses a memory size. Rejects suffixes below one byte, because `64m` is a typo for `64M` or `64Mi`.
 pub fn size(text: &str) -> Option<u64> {
     if text.ends_with(['m', 'u', 'n']) { None } else { bytes(text) }
@@ -67,6 +80,22 @@ fn factor(suffix: &str) -> Option<(u128, i32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_readable_size_is_also_exact() {
+        for (bytes, text) in [
+            (0, "0 bytes"),
+            (1, "1 byte"),
+            (1023, "1023 bytes"),
+            (10_240, "10 KiB"),
+            (10_241, "10.0 KiB (10241 bytes)"),
+            (20_000, "19.5 KiB (20000 bytes)"),
+            (3 << 29, "1.5 GiB (1610612736 bytes)"),
+            (u64::MAX, "16777216.0 TiB (18446744073709551615 bytes)"),
+        ] {
+            assert_eq!(readable(bytes), text);
+        }
+    }
 
     #[test]
     fn parses_every_kubernetes_notation() {

@@ -27,6 +27,13 @@ pub enum Error {
         /// Description of the object's owner.
         whose: String,
     },
+    /// The API server lacks the feature `RecoverVolumeExpansionFailure`.
+    #[error(
+        "the request of claim {name} can't be lowered, because that needs Kubernetes 1.32 or the feature gate \
+         RecoverVolumeExpansionFailure. Set spec.storage back. To leave a volume that can't grow, change \
+         spec.storage.storageClassName"
+    )]
+    RequestNotLowered { name: String },
     #[error("could not {step}: {source}")]
     Store {
         /// Verb phrase, such as "update the member list".
@@ -39,11 +46,20 @@ impl Error {
     /// Returns whether the API server rejected only this request, so that others can still succeed.
     pub fn is_refusal(&self) -> bool {
         match self {
-            Self::NameTaken { .. } => true,
+            Self::NameTaken { .. } | Self::RequestNotLowered { .. } => true,
             Self::Kubernetes { source, .. } => {
                 matches!(&**source, kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 429)
             }
             Self::Store { .. } => false,
+        }
+    }
+
+    /// Replaces the API server's rejection of any lower request of a claim, whose text has no remedy.
+    pub(super) fn explain_lower_request(self) -> Self {
+        let is_lower = |source: &kube::Error| matches!(source, kube::Error::Api(status) if status.message.contains("can not be less than previous value"));
+        match self {
+            Self::Kubernetes { name, source, .. } if is_lower(&source) => Self::RequestNotLowered { name },
+            other => other,
         }
     }
 

@@ -341,7 +341,8 @@ impl Cluster<'_> {
             annotations[annotations::SPEC_SIZE] = json!(self.facts.spec_size);
         }
         let spec = json!({"resources": {"requests": {"storage": size}}});
-        self.patch_volume(member, json!({"metadata": {"annotations": annotations}, "spec": spec})).await
+        let patch = json!({"metadata": {"annotations": annotations}, "spec": spec});
+        self.patch_volume(member, patch).await.map_err(Error::explain_lower_request)
     }
 
     /// Also protects a claim of an older release from Argo CD.

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod faults;
+mod health;
 mod identity;
 mod kubernetes;
 mod network;
@@ -19,6 +20,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_api::health::Health;
 use annulus_crds::{StorageCluster, annotations};
 use futures_util::stream::{self, StreamExt};
 use k8s_openapi::NamespaceResourceScope;
@@ -92,13 +94,11 @@ pub async fn observe(
     // Stopping the pod of a deleted claim would lose its data, so that member is replaced first.
     cluster.spec.hibernate =
         hibernates(resource) && !cluster.is_ending(&members) && !members.values().any(Member::holds_deleted_claim);
-    let store = if cluster.is_ending(&members) || cluster.spec.hibernate {
+    let (store, health) = if cluster.is_ending(&members) || cluster.spec.hibernate {
         // The members are stopped in any case, and querying a dead store would only add a delay.
-        Store::None
+        (Store::None, None)
     } else {
-        fetch_statuses(stores, &mut members).await;
-        faults::assign(&cluster, &mut members, defaults.now_s());
-        store(stores, &cluster, &members).await
+        ask_members(stores, &cluster, &mut members, defaults.now_s()).await
     };
     cluster.role =
         role::read(stores, resource, &cluster, &members, &store).await.map(|it| role::with_promotion(it, resource));
@@ -127,6 +127,7 @@ pub async fn observe(
         taken,
         strays,
         store,
+        health,
         sidecars,
         missing_sidecars,
         zones,
@@ -137,6 +138,18 @@ pub async fn observe(
     problems.extend(validate::names(&observed));
     problems.extend(validate::unenforced(&observed, resource));
     Ok((observed, problems))
+}
+
+/// Adds the status and the faults of each member, and returns what they report about the whole store.
+async fn ask_members(
+    stores: &dyn Stores,
+    cluster: &Cluster,
+    members: &mut BTreeMap<String, Member>,
+    now_s: i64,
+) -> (Store, Option<Health>) {
+    fetch_statuses(stores, members).await;
+    faults::assign(cluster, members, now_s);
+    tokio::join!(store(stores, cluster, members), health::read(stores, cluster, members))
 }
 
 fn security_of_new_pods(

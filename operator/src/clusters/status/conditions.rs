@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::description::describe;
+use super::health;
 use super::integrity::{
     describe_damage, describe_disputes, describe_last_check, describe_lost_writes, describe_volumes, is_recent,
 };
@@ -46,6 +47,7 @@ impl Finding {
     }
 }
 
+pub(super) const HEALTHY: &str = "Healthy";
 const HANDED_OVER: &str = "HandedOver";
 const NO_REPORT: &str = "no member reports the state of the store";
 const STOPPED: &str = "spec.hibernate is true, so the members are stopped; they start with their data when it is false";
@@ -63,7 +65,7 @@ pub(super) fn conditions(
     let findings = [
         available(observed, view, at_risk.without_quorum, before),
         progressing(plan, problems, failure),
-        degraded(observed, status),
+        degraded(observed, plan, status),
         ring_balanced(view),
         zones_balanced(observed, view),
         quorum_at_risk(observed, view, at_risk),
@@ -71,6 +73,7 @@ pub(super) fn conditions(
         data_intact(observed, status.integrity.as_ref()),
         scale_down_blocked(plan, problems),
         security_ready(observed, before),
+        healthy(observed),
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
     let (ready, stalled) = (ready(observed, &findings[0], status), stalled(&findings[0], plan, problems, before));
@@ -477,7 +480,17 @@ fn progressing(plan: &Plan, problems: &[Problem], failure: Option<&str>) -> Find
     }
 }
 
-fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
+fn healthy(observed: &Observed) -> Finding {
+    let Some((holds, reason, message)) = observed.health.as_ref().map(health::describe) else {
+        return Finding::unknown(
+            HEALTHY,
+            "no member reports findings; members that are stopped or run an older release don't",
+        );
+    };
+    Finding { kind: HEALTHY, holds, reason, message }
+}
+
+fn degraded(observed: &Observed, plan: &Plan, status: &StorageClusterStatus) -> Finding {
     let kind = "Degraded";
     if observed.cluster.spec.hibernate {
         return Finding::new(kind, false, HIBERNATED, STOPPED);
@@ -508,6 +521,10 @@ fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
                 &first.reason,
                 Vec::from_iter(messages.into_iter().take(NAMED)).join("; "),
             );
+        }
+        // The pods pass their probes, but the operator waits for a member that is behind, or that the others don't reach.
+        if let Some(wait) = plan.wait.as_ref().filter(|_| status.phase == kind) {
+            return Finding::new(kind, true, "MemberNotReady", &wait.message);
         }
         return Finding::new(kind, false, "AllWell", "all members are ready");
     };

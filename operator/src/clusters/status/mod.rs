@@ -5,6 +5,7 @@
 
 mod conditions;
 mod description;
+mod health;
 mod integrity;
 mod members;
 
@@ -71,6 +72,7 @@ pub fn status(
         conditions: Vec::new(),
     };
     status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
+    keep_figures(&mut status, before);
     if status != *before || is_check_due(observed, before) {
         status.last_checked = Timestamp::from_second(observed.now_s).map(|now| now.to_string()).ok();
         members::update_disks(observed, &mut status.members);
@@ -80,11 +82,20 @@ pub fn status(
         }
         if let Some(integrity) = &mut status.integrity {
             integrity::update_last_check(observed, &status.members, integrity);
-            // A condition repeats that time.
-            status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
         }
+        // Conditions repeat that time, and the figures of findings.
+        status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
     }
     status
+}
+
+/// Keeps the message of the condition Healthy if only its figures have changed.
+fn keep_figures(status: &mut StorageClusterStatus, before: &StorageClusterStatus) {
+    let old = before.conditions.iter().find(|it| it.type_ == conditions::HEALTHY);
+    let new = status.conditions.iter_mut().find(|it| it.type_ == conditions::HEALTHY);
+    if let Some((old, new)) = old.zip(new).filter(|(old, new)| health::has_same_words(&old.message, &new.message)) {
+        new.message.clone_from(&old.message);
+    }
 }
 
 fn is_check_due(observed: &Observed, before: &StorageClusterStatus) -> bool {

@@ -162,6 +162,7 @@ impl ListingClient {
             after: None,
             limit: *rng.pick(&[2, 3, 8, 100]),
             values: true,
+            sizes: false,
             consistency: if rng.chance(800) { Consistency::Linearizable } else { Consistency::Quorum },
             moment: None,
         });

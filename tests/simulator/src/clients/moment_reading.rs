@@ -40,7 +40,14 @@ impl Reading {
         let records = |since| Read::Records(RecordsQuery { id, since, from: self.cursor.clone().unwrap_or_default() });
         let read = match self.method {
             Method::Scan { limit } => {
-                let scan = Scan { prefix: Bytes::new(), after: self.cursor.clone(), limit, values: true, txns: None };
+                let scan = Scan {
+                    prefix: Bytes::new(),
+                    after: self.cursor.clone(),
+                    limit,
+                    values: true,
+                    sizes: false,
+                    txns: None,
+                };
                 Read::Scan { id, scan }
             }
             Method::Records => records(None),

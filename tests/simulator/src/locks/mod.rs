@@ -41,5 +41,12 @@ pub fn lock_number(name: &[u8]) -> Option<usize> {
 
 /// Returns a scan of all locks of one partition.
 pub fn all_locks() -> Scan {
-    Scan { prefix: Bytes::from_static(LOCK_PREFIX.as_bytes()), after: None, limit: 1000, values: true, txns: None }
+    Scan {
+        prefix: Bytes::from_static(LOCK_PREFIX.as_bytes()),
+        after: None,
+        limit: 1000,
+        values: true,
+        sizes: false,
+        txns: None,
+    }
 }

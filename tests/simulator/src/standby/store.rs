@@ -58,7 +58,7 @@ impl Store {
 
     /// Returns the current keys, or those of a moment.
     pub(super) fn keys(&self, moment: Option<MomentId>) -> Keys {
-        let scan = Scan { prefix: Bytes::new(), after: None, limit: 1000, values: true, txns: None };
+        let scan = Scan { prefix: Bytes::new(), after: None, limit: 1000, values: true, sizes: false, txns: None };
         let page = |Replica { state, machine, clock_ms, .. }: &Replica| match moment {
             Some(id) => {
                 machine.scan_moment(state, id, &scan, *clock_ms).expect("a read").expect("the point is readable")

@@ -84,7 +84,7 @@ impl Truth {
 }
 
 fn contents(machine: &Partition, state: &MemoryState) -> BTreeMap<Name, Content> {
-    let all = Scan { prefix: Bytes::new(), after: None, limit: 1000, values: true, txns: None };
+    let all = Scan { prefix: Bytes::new(), after: None, limit: 1000, values: true, sizes: false, txns: None };
     let page = machine.scan(state, &all, 0).expect("the state is in memory");
     let (locks, more) = machine.list_locks(state, &all, 0).expect("the state is in memory");
     assert!(!page.more && !more, "a run has few keys and locks");

@@ -85,6 +85,28 @@ async fn a_restored_store_has_the_original_spec_or_needs_authentication() {
     assert_eq!(fake.run(&["restore", "new", "--backup", "old", "--time", time]).await.0, 2);
 }
 
+#[tokio::test]
+async fn the_cluster_gets_a_local_or_relative_time_in_utc() {
+    let (fake, _cluster) = start_reader(json!({"running": {}})).await;
+    let berlin = [("TZ", "Europe/Berlin")];
+    let (_, _, errors) = fake.run_in(&berlin, &["backup", "get", "a", "--time", "2026-12-01 11:00"]).await;
+    assert!(errors.contains("`2026-12-01 11:00` in Europe/Berlin is 2026-12-01T10:00:00Z"), "{errors}");
+    let exec = fake.received().into_iter().find(|it| it.path.ends_with("/exec")).unwrap();
+    assert!(exec.query.contains("2026-12-01T10%3A00%3A00Z"), "{}", exec.query);
+
+    let restore = |time| ["restore", "new", "--schedule", "nightly", "--dry-run", "--time", time];
+    let (_, out, errors) = fake.run(&restore("90m ago")).await;
+    let manifest: Value = serde_json::from_str(&out).unwrap();
+    let time = manifest["spec"]["restore"]["time"].as_str().unwrap();
+    assert_eq!(errors, format!("annulus: `90m ago` is {time}\n"));
+    assert_eq!(humantime::parse_rfc3339(time).unwrap().elapsed().unwrap().as_secs() / 60, 90);
+
+    let (code, _, errors) = fake.run_in(&berlin, &restore("2026-10-25 02:30")).await;
+    assert!(code == 2 && errors.contains("occurs twice in Europe/Berlin"), "{errors}");
+    let (code, _, errors) = fake.run_in(&[("TZ", "Europe/Nowhere")], &restore("2026-12-01 11:00")).await;
+    assert!(code == 2 && errors.contains("time zone of this machine is unknown"), "{errors}");
+}
+
 /// Serves a schedule and a backup of a deleted store. The container of each new pod gets `state`.
 async fn start_reader(state: Value) -> (Fake, Cluster) {
     let cluster = with_stores(&[]);

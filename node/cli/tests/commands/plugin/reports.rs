@@ -1,6 +1,7 @@
 //! `kube usage` and similar commands against members with fixed responses.
 
 use annulus_api::problem::{Kind, Problem};
+use http::Method;
 use serde_json::json;
 
 use super::fixture::{Fake, rejection, with_stores};
@@ -29,4 +30,35 @@ async fn a_report_comes_from_the_first_member_that_has_it() {
         let (code, shown, stderr) = fake.run(&Vec::from_iter(line.split(' '))).await;
         assert!(code == expected && format!("{shown}{stderr}").contains(words), "{line}: {code}: {shown}{stderr}");
     }
+}
+
+#[tokio::test]
+async fn a_lease_is_revoked_at_most_once_and_only_after_a_confirmation() {
+    let fake = Fake::intercepting(&with_stores(&["demo"]), |request| {
+        let (pod, path) = request.path.split_once("/proxy/v1/keyspaces/")?;
+        let lease =
+            json!({"id": "7", "ttl_ms": 1, "left_ms": 1, "is_age_exact": false, "keys": [], "more_keys": false});
+        Some(match path.split('/').next()? {
+            _ if pod.contains("/demo-a:") => rejection(503, "connection refused"),
+            _ if request.method == Method::GET => {
+                (200, json!({"members": 3, "missing": [], "leases": [lease], "locks": [], "total": 1, "more": false}))
+            }
+            "shop" => (200, lease),
+            "busy" => (503, json!(Problem::new(Kind::NoLeader, "no leader"))),
+            _ => rejection(503, "the connection broke"),
+        })
+    })
+    .await;
+    for (line, expected, words) in [
+        ("locks --keyspace shop", 0, "No lock or election"),
+        ("leases --keyspace shop --cluster demo", 0, "unknown"),
+        ("leases revoke 7 --keyspace shop", 2, "Add --yes"),
+        ("leases revoke 7 --keyspace shop --yes --cluster demo", 0, "is revoked"),
+        ("leases revoke 7 --keyspace busy --yes", 4, "no leader"),
+        ("leases revoke 7 --keyspace lost --yes", 3, "the outcome is unknown"),
+    ] {
+        let (code, shown, stderr) = fake.run(&Vec::from_iter(line.split(' '))).await;
+        assert!(code == expected && format!("{shown}{stderr}").contains(words), "{line}: {code}: {shown}{stderr}");
+    }
+    assert_eq!(fake.received().iter().filter(|request| request.method == Method::DELETE).count(), 3);
 }

@@ -31,6 +31,14 @@ async fn start(
 }
 
 #[tokio::test]
+async fn a_store_that_does_not_exist_yet_is_not_called_open() {
+    let cluster =
+        secured(json!({"clients": "Open", "tlsMembers": "Off", "waitsFor": "NotMade", "message": "no members"}));
+    let (_, shown, _) = start(&cluster, &[], |_| None).await.run(&["status", "demo"]).await;
+    assert!(shown.contains("security: unknown") && !shown.contains("Open") && !shown.contains("warning"), "{shown}");
+}
+
+#[tokio::test]
 async fn the_status_warns_about_an_open_store_and_rejected_rules() {
     let security = json!({
         "clients": "Open", "tlsMembers": "Accept", "policyVersion": 4, "membersBehind": ["demo-c"], "waitsFor": "MembersBehind",

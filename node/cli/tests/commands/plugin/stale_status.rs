@@ -46,7 +46,8 @@ async fn without_an_operator_the_members_themselves_are_shown_first() {
     assert!(lines[3].ends_with("(16 min ago): its Lease ops/annulus is no longer renewed"), "{shown}");
     assert!(lines[4].contains("kubectl --namespace ops describe pods"), "{shown}");
     assert!(lines[6].starts_with("The status below is stale."), "{shown}");
-    assert_eq!(lines[7], "status: Running, 4 of 4 members are ready");
+    assert_eq!(lines[7], "status: Running");
+    assert_eq!(shown.matches("members are ready").count(), 1, "{shown}");
     let row = |name: &str| lines.iter().skip(8).find(|line| line.starts_with(name)).unwrap().to_string();
     assert!(row("demo-a").contains("yes") && row("demo-a").contains("62 %"), "{shown}");
     assert!(row("demo-b").contains("NO") && row("demo-c").contains("NO"), "{shown}");

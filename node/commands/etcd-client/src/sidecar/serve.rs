@@ -11,6 +11,7 @@ use annulus_http::websocket::Upgrade;
 use annulus_http::{Body, Connection, Exchange, Kind, Memory, Problem, RequestBody, Response, upload};
 use annulus_types::keyspace::REQUEST_BYTES;
 use bytes::Bytes;
+use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{Request, Uri, Version};
 use tokio::sync::watch;
@@ -90,7 +91,7 @@ impl Port {
             _ => {
                 // The member checks the limit of the keyspace.
                 let request = self.read(body, max_json_bytes(*REQUEST_BYTES.end())).await?;
-                return self.respond_once(exchange, method, format, path, request).await;
+                return self.respond_once(exchange, method, format, parts, request).await;
             }
         };
         let requests = match body.is_duplex(parts.version) {
@@ -98,7 +99,8 @@ impl Port {
             false => Requests::new(format, self.read(body, MAX_JSON_BYTES).await?, None),
         };
         let needs_leader = parts.headers.get(format.leader_header()).is_some_and(|value| value == "true");
-        let call = streams::Call { method, path: path.to_owned(), format, needs_leader };
+        let agent = parts.headers.get(USER_AGENT).cloned();
+        let call = streams::Call { method, path: path.to_owned(), format, needs_leader, agent };
         streams::start(Arc::clone(&self.upstream), call, session, requests, self.stop.clone()).await
     }
 
@@ -107,7 +109,7 @@ impl Port {
         exchange: &Exchange<'_>,
         method: Method,
         format: Format,
-        path: &str,
+        parts: &Parts,
         request: Bytes,
     ) -> Result<Response, Status> {
         let header = Some(ResponseHeader::default());
@@ -128,7 +130,7 @@ impl Port {
                 if !matches!(method, Method::Lock | Method::Campaign) {
                     exchange.take_turn().await;
                 }
-                single::forward(&self.upstream, method, format, path, request).await
+                single::forward(&self.upstream, method, format, parts, request).await
             }
         }
     }

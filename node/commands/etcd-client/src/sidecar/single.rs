@@ -9,6 +9,8 @@ use annulus_http::response::content;
 use annulus_http::{Body, Response, Trailers};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use http::header::USER_AGENT;
+use http::request::Parts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +23,7 @@ pub(super) async fn forward(
     upstream: &Arc<Upstream>,
     method: Method,
     format: Format,
-    path: &str,
+    parts: &Parts,
     request: Bytes,
 ) -> Result<Response, Status> {
     let (mut failures, mut failing_since, mut was_withdrawn) = (0, Instant::now(), false);
@@ -36,7 +38,7 @@ pub(super) async fn forward(
                     async { Some(upstream.replaced(link).await).filter(|_| is_repeatable(method, format, &request)) };
                 tokio::select! {
                     biased;
-                    result = attempt(upstream, link, method, path, format, request.clone()) => match result {
+                    result = attempt(upstream, link, method, parts, format, request.clone()) => match result {
                         Ok(response) => return Ok(response),
                         Err(failure) => failure,
                     },
@@ -68,11 +70,12 @@ async fn attempt(
     upstream: &Upstream,
     link: &Link,
     method: Method,
-    path: &str,
+    parts: &Parts,
     format: Format,
     request: Bytes,
 ) -> Result<Response, Failure> {
-    let response = link.send(&upstream.call(path, format), request).await?;
+    let response =
+        link.send(&upstream.call_for(parts.headers.get(USER_AGENT), parts.uri.path(), format), request).await?;
     let mut responses = upstream.responses(link, response, format).await?;
     let first = responses.next().await?.ok_or(Status::UNEXPECTED_OUTPUT)?;
     if !first.ends_message || method.is_stream() {

@@ -9,6 +9,7 @@ use annulus_etcd::{Code, Format, Method, Splitter, Status, success_trailers};
 use annulus_http::response::content;
 use annulus_http::{BodyError, Patience, RequestBody, Reservation, Response, Sink, Trailers};
 use bytes::{Bytes, BytesMut};
+use http::HeaderValue;
 use http_body_util::BodyExt;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -35,6 +36,7 @@ pub(super) struct Call {
     pub(super) format: Format,
     /// Whether the stream must end while the keyspace has no leader.
     pub(super) needs_leader: bool,
+    pub(super) agent: Option<HeaderValue>,
 }
 
 /// The requests of the application.
@@ -192,8 +194,11 @@ impl Stream {
     /// Runs the stream at one member. Returns the result of the whole stream, or the failure of the member.
     async fn relay(&mut self, link: &Link, mut unsent: VecDeque<Bytes>) -> Result<Result<(), Status>, Failure> {
         let (upstream, (sender, receiver)) = (Arc::clone(&self.upstream), mpsc::channel(16));
-        let (call, mut sender, mut responses) =
-            (upstream.call(&self.call.path, self.call.format), Some(sender), None::<Responses>);
+        let (call, mut sender, mut responses) = (
+            upstream.call_for(self.call.agent.as_ref(), &self.call.path, self.call.format),
+            Some(sender),
+            None::<Responses>,
+        );
         let mut opening =
             pin!(async { upstream.responses(link, link.stream(&call, receiver).await?, call.format).await });
         let mut replaced = pin!(upstream.replaced(link));

@@ -11,7 +11,7 @@ use annulus_etcd::{Code, Format, Method, Status};
 use annulus_http::Quota;
 use annulus_tls::Connector;
 use annulus_types::keyspace::Name;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, USER_AGENT};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
 use hyper::body::Incoming;
@@ -81,6 +81,13 @@ impl Upstream {
         headers.insert(format.leader_header(), HeaderValue::from_static("true"));
         headers.extend(self.authorization().map(|value| (AUTHORIZATION, value)));
         Call { path: path.to_owned(), format, headers }
+    }
+
+    /// Like [`Self::call`], with the `User-Agent` of the application.
+    pub(super) fn call_for(&self, agent: Option<&HeaderValue>, path: &str, format: Format) -> Call {
+        let mut call = self.call(path, format);
+        call.headers.extend(agent.map(|agent| (USER_AGENT, agent.clone())));
+        call
     }
 
     /// Starts to read a member's response, within the memory limits of the sidecar.

@@ -2,7 +2,7 @@
 //!
 //! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace.
 
-use annulus_access::{ALL_CERTIFICATES, Can, Grant, KeyspaceRule, PrefixRule, Rule};
+use annulus_access::{ALL_CERTIFICATES, ALL_KEYSPACES, Can, Grant, KeyspaceRule, PrefixRule, Rule};
 use annulus_crds::limits::Limits;
 use annulus_crds::storage_access::Subject;
 use annulus_files::Mistake;
@@ -44,7 +44,7 @@ struct Spec {
     limits: Option<Limits>,
 }
 
-/// An item of `allow`. Unlike the Kubernetes resource, it can name a keyspace.
+/// An item of `allow`. Unlike the Kubernetes resource, it can name a single keyspace.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Allowed {
@@ -55,9 +55,12 @@ struct Allowed {
 }
 
 /// Parses a file that must contain at least one rule. A document without a kind is read as a StorageAccess.
-pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>) -> Result<Rules, Mistake> {
-    let documents = Documents::parse(text)?;
-    let mut found = objects(&documents)?;
+pub(super) fn of_file(
+    documents: &Documents<'_>,
+    default_name: Option<&str>,
+    cluster: Option<&str>,
+) -> Result<Rules, Mistake> {
+    let mut found = objects(documents)?;
     found.retain(|object| kind(*object).is_none_or(|kind| kind == KIND));
     found.retain(|object| cluster.is_none_or(|cluster| is_for(*object, cluster)));
     if found.is_empty() {
@@ -134,15 +137,25 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
             Some(_) if locks.is_some() => {
                 return Err(mistake("the locks of a keyspace are keys, so write `keys` instead of `locks`"));
             }
-            Some(name) if parts.keyspace_name().is_some_and(|first| *first != name) => {
-                return Err(mistake("a subject can have only one keyspace"));
+            Some(name) if name != ALL_KEYSPACES && parts.keyspace_name().is_some_and(|first| *first != name) => {
+                return Err(mistake("a subject can have only one keyspace; \"*\" gives a right on all"));
             }
             // A forgotten prefix must not mean all keys.
             Some(_) if keys.is_none() && place().is_some_and(|item| item.field("keys").is_some()) => {
                 return Err(mistake("`keys` has no prefix; for the whole keyspace, remove it"));
             }
-            Some(name) if keys.is_some() || is_for_certificates || parts.keyspace.is_some() => {
-                let rule = parts.prefixes.get_or_insert_with(|| PrefixRule::new(subjects.clone(), name, Vec::new()));
+            Some(name) if name == ALL_KEYSPACES && keys.is_none() && !can.contains(&Can::Read) => {
+                return Err(mistake("the rights on a keyspace must be [read] or [read, write]"));
+            }
+            Some(name)
+                if name == ALL_KEYSPACES || keys.is_some() || is_for_certificates || parts.keyspace.is_some() =>
+            {
+                let rule = parts.prefixes.get_or_insert_with(|| PrefixRule::new(subjects.clone(), &name, Vec::new()));
+                if rule.keyspace != name {
+                    return Err(mistake(
+                        "one rule can't have both \"*\" and prefixes of one keyspace; write two rules",
+                    ));
+                }
                 rule.allow.push(Grant::keys(keys.unwrap_or_default(), &can));
                 rule.validate().map_err(|reason| mistake(&reason))?;
             }
@@ -158,7 +171,7 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
             }
         }
     }
-    if !allow.is_empty() || parts.keyspace_name().is_none() {
+    if !allow.is_empty() || (parts.keyspace.is_none() && parts.prefixes.is_none()) {
         let rule = Rule { subjects: subjects.clone(), allow };
         rule.validate().map_err(|reason| object.mistake(format!("spec: {reason}")))?;
         parts.grants = Some(rule);
@@ -177,6 +190,10 @@ mod tests {
 
     const SPEC: &str = "spec:\n  cluster: demo\n  subjects: [{serviceAccount: orders}, {user: alice}]\n  allow:\n    \
                         - {keys: orders/, can: [read, write]}\n";
+
+    fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>) -> Result<Rules, Mistake> {
+        of_file(&Documents::parse(text)?, default_name, cluster)
+    }
 
     #[test]
     fn rules_are_named_after_their_metadata_or_the_file() {
@@ -213,6 +230,28 @@ mod tests {
             let listed = serde_json::json!({"spec": rules["file"].to_json()}).to_string();
             assert_eq!(read(&listed, Some("file"), None).unwrap(), rules);
         }
+    }
+
+    #[test]
+    fn a_rule_for_all_keyspaces_can_also_give_an_own_one() {
+        let parse =
+            |allow: &str| read(&format!("spec: {{subjects: [{{user: a}}], allow: [{allow}]}}"), Some("file"), None);
+        let (all, own) = ("{keyspace: '*', can: [read]}", "{keyspace: a, can: [read, write]}");
+        for (allow, name) in
+            [(all.to_owned(), None), (format!("{all}, {own}"), Some("a")), (format!("{own}, {all}"), Some("a"))]
+        {
+            let rules = parse(&allow).unwrap();
+            let rule = &rules["file"];
+            assert_eq!(rule.keyspace_name().map(String::as_str), name);
+            assert!(rule.allows_keyspace(Can::Read, "b", b"") && !rule.allows_keyspace(Can::Write, "b", b""));
+            let listed = serde_json::json!({"spec": rule.to_json()}).to_string();
+            assert_eq!(read(&listed, Some("file"), None).unwrap(), rules);
+        }
+        let prefix = "{keyspace: a, keys: b, can: [read]}";
+        for allow in [format!("{all}, {prefix}"), format!("{prefix}, {all}")] {
+            assert!(parse(&allow).unwrap_err().reason.contains("write two rules"));
+        }
+        assert!(parse("{keyspace: '*', can: [write]}").unwrap_err().reason.contains("[read] or [read, write]"));
     }
 
     #[test]

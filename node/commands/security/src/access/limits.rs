@@ -121,7 +121,8 @@ pub(super) async fn audit(SetAudit { prefix, keyspace, remove, show }: &SetAudit
         };
         full = editor.change(change).await?;
         if !remove {
-            eprintln!("annulus: the prefix {} is now audited; `--remove` undoes this", quoted_prefix(prefix));
+            let place = keyspace.map(|name| format!(" in the keyspace `{name}`")).unwrap_or_default();
+            eprintln!("annulus: the prefix {} is now audited{place}; `--remove` undoes this", quoted_prefix(prefix));
             keyspace.inspect(|keyspace| warn_of_unknown_keyspace(&full, keyspace));
         }
     }

@@ -16,6 +16,7 @@ use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format};
 use annulus_command::{eprintln, input};
 use annulus_files::load;
+use annulus_files::yaml::Documents;
 use serde_json::{Value, json};
 
 use self::text::{quota_text, visible, warn_of_wildcard};
@@ -46,7 +47,14 @@ pub async fn run(command: Access) -> Result<(), Failure> {
 async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Failure> {
     let name = name.as_deref().or_else(|| file.file_stem().filter(|_| file.is_file())?.to_str());
     let read = |text: String| {
-        documents::read(&text, name, cluster.as_deref()).map_err(|mistake| annulus_files::Error::mistake(file, mistake))
+        let in_file = |mistake| annulus_files::Error::mistake(file, mistake);
+        let documents = Documents::parse(&text).map_err(in_file)?;
+        let rules = documents::of_file(&documents, name, cluster.as_deref());
+        // A warning can explain an error, such as that of a quota whose only limit is empty.
+        for warning in documents.warnings() {
+            eprintln!("annulus: warning: {}", warning.in_file(file));
+        }
+        rules.map_err(in_file)
     };
     let rules = load(file, MAX_FILE_BYTES).and_then(read).map_err(|error| Failure::Usage(error.to_string()))?;
     let editor = Editor::connect(connect).await?;
@@ -93,7 +101,12 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
         }
         if let Some(rule) = &parts.prefixes {
             let allow = Vec::from_iter(rule.allow.iter().map(grant_text)).join("; ");
-            add_row(&rule.subjects, format!("in keyspace {:?}: {allow}", rule.keyspace));
+            let place = if rule.is_for_all_keyspaces() {
+                "all keyspaces".to_owned()
+            } else {
+                format!("keyspace {:?}", rule.keyspace)
+            };
+            add_row(&rule.subjects, format!("in {place}: {allow}"));
         }
         if let Some(rule) = &parts.limits {
             if let Some(rate) = rule.requests_per_second {

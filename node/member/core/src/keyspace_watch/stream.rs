@@ -135,6 +135,21 @@ impl Stream {
         self.places
     }
 
+    /// Returns its watches.
+    pub fn watches(&self) -> impl ExactSizeIterator<Item = WatchId> {
+        self.watches.keys().copied()
+    }
+
+    /// Returns the keys of a watch, unless it has ended.
+    pub fn range<'a>(&self, feed: &'a Feed, watch: WatchId) -> Option<&'a KeyRange> {
+        self.watches.contains_key(&watch).then(|| &feed.subscribers.get((self.id, watch)).filter.range)
+    }
+
+    /// Returns the watches that have unread revisions, each with the first one.
+    pub fn unread(&self, feed: &Feed) -> impl Iterator<Item = (WatchId, u64)> {
+        feed.subscribers.unread_of(self.id).map(|watch| (watch, feed.subscribers.get((self.id, watch)).from))
+    }
+
     /// Whether the stream accepts another request.
     pub fn has_room(&self) -> bool {
         self.requests.len() < MAX_REQUESTS

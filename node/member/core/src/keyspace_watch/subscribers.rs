@@ -124,6 +124,11 @@ impl Subscribers {
         keys.find(|key| self.all[key].from <= until).map(|key| key.1)
     }
 
+    /// Returns the watches of a stream that have unread revisions.
+    pub(super) fn unread_of(&self, stream: StreamId) -> impl Iterator<Item = WatchId> {
+        self.unread.range((stream, WatchId::MIN)..=(stream, WatchId::MAX)).map(|key| key.1)
+    }
+
     /// Marks a revision as unread for the watches of a key. Returns whether there is one.
     pub(super) fn offer(&mut self, changed: &Bytes, revision: u64) -> bool {
         let mut is_needed = false;

@@ -36,6 +36,12 @@ pub trait Content: Sized {
     /// Returns the size without the name.
     fn bytes(&self) -> usize;
 
+    /// Converts the result of [`Self::found`] for a listing of sizes.
+    #[must_use]
+    fn into_size(self) -> Self {
+        self
+    }
+
     /// Whether a partition has returned the name only as the position of its next read.
     fn is_skipped(&self) -> bool {
         false
@@ -82,6 +88,11 @@ impl Content for Item {
 
     fn bytes(&self) -> usize {
         self.value.len()
+    }
+
+    fn into_size(self) -> Self {
+        let bytes = self.value.len();
+        self.with_size(bytes)
     }
 
     fn is_skipped(&self) -> bool {

@@ -179,13 +179,14 @@ impl<T: Content> Listing<T> {
     /// Builds the request of a call, once the memory for its reply is reserved. Replies that arrived during that wait may have
     /// shown that the values are large.
     pub fn request(&self, now: Instant, call: &mut Call) -> Result<(GroupId, Operation), Error> {
-        let (Query { prefixes, consistency, moment, .. }, txns) = (&self.query, self.ended_query(now));
+        let (Query { prefixes, consistency, moment, sizes, .. }, txns) = (&self.query, self.ended_query(now));
         let (partition, operation) = match &call.purpose {
             Purpose::Names(source) => {
                 call.values = self.wants_values();
                 let Cursor { partitions, after, limit } = self.attempt.merge.cursor(*source);
                 let prefix = prefixes[self.attempt.opened - 1].clone();
-                let scan = Scan { prefix, after: after.clone(), limit: *limit, values: call.values, txns };
+                let scan =
+                    Scan { prefix, after: after.clone(), limit: *limit, values: call.values, sizes: *sizes, txns };
                 let operation = match partitions.len() {
                     1 => T::scan(scan, *consistency),
                     _ => Operation::ScanMany { partitions: partitions.clone(), scan, consistency: *consistency },
@@ -201,7 +202,10 @@ impl<T: Content> Listing<T> {
                     _ => Some(TxnQuery { within_us: 0, after_index, pause_us: self.pause_us }),
                 };
                 let (prefix, after) = (prefixes[section.prefix].clone(), self.query.after.clone());
-                (section.partition, T::scan(Scan { prefix, after, limit: 1, values: false, txns }, *consistency))
+                (
+                    section.partition,
+                    T::scan(Scan { prefix, after, limit: 1, values: false, sizes: false, txns }, *consistency),
+                )
             }
         };
         Ok((partition.group(), in_moment(operation, *moment)))
@@ -217,15 +221,17 @@ impl<T: Content> Listing<T> {
                 self.attempt.names_only |= !self.attempt.merge.add(source, items, max_bytes, host)?;
                 self.read_drained();
             }
-            (Purpose::Content(name), _) => match T::found(reply)? {
-                None => {}
-                Some(content) if self.attempt.merge.make_room(content.bytes(), host) => {
-                    self.attempt.push(name, content)
+            (Purpose::Content(name), _) => {
+                match T::found(reply)?.map(|it| if self.query.sizes { it.into_size() } else { it }) {
+                    None => {}
+                    Some(content) if self.attempt.merge.make_room(content.bytes(), host) => {
+                        self.attempt.push(name, content)
+                    }
+                    Some(_) if self.attempt.items.is_empty() => return Err(Error::NoMemory),
+                    // The next page begins with this name.
+                    Some(_) => self.attempt.more = true,
                 }
-                Some(_) if self.attempt.items.is_empty() => return Err(Error::NoMemory),
-                // The next page begins with this name.
-                Some(_) => self.attempt.more = true,
-            },
+            }
             (Purpose::Txns(section), Stage::Reporting) => {
                 let Part { index, txns, .. } = T::part(reply)?;
                 self.attempt.reads.record(now, index.map(|index| (section, index)), txns.as_ref(), false);

@@ -17,6 +17,8 @@ pub struct Query {
     pub after: Option<Bytes>,
     pub limit: usize,
     pub values: bool,
+    /// See [`Scan::sizes`](crate::partition::Scan::sizes).
+    pub sizes: bool,
     pub consistency: Consistency,
     /// The moment to read instead of the current keys.
     pub moment: Option<MomentId>,

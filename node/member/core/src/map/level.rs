@@ -26,7 +26,7 @@
 //! | 13 | fourth rules of partitions: a full keyspace accepts puts that don't enlarge it |
 //! | 14 | imports of keyspaces; rules for keyspaces that clients select by name; disks in reports, and [exchanges of replicas](super::balance) |
 //! | 15 | requests for [usage](crate::partition::usage); the [phases](crate::phases) of slow requests in replies; limits and audited prefixes in the policy |
-//! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file; the clients of forwarded requests; sorted runs in the redb file; fifth rules of partitions, entries with several writes, and the reads for quiet watches and for etcd's snapshots; passwords and prefixes of keyspaces in the policy; raised limits on the requests of keyspaces, and frames for them; [standbys](crate::standby) |
+//! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file; the clients of forwarded requests; sorted runs in the redb file; fifth rules of partitions, entries with several writes, and the reads for quiet watches and for etcd's snapshots; passwords and prefixes of keyspaces in the policy; raised limits on the requests of keyspaces, and frames for them; [standbys](crate::standby); sizes in scans, and the largest keys in usage |
 
 pub use super::codec::SUPPORTED;
 
@@ -58,6 +58,8 @@ pub const ETCD_SNAPSHOT_LEVEL: u16 = 16;
 pub const PASSWORD_LEVEL: u16 = 16;
 /// The level from which a keyspace may have other limits on its requests.
 pub const REQUEST_LIMITS_LEVEL: u16 = 16;
+/// The level from which partitions return the sizes of values, and their largest keys.
+pub const SIZES_LEVEL: u16 = 16;
 
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;

@@ -58,8 +58,8 @@ encodings! {
     struct Many { items: Vec<Option<Item>>, deletions: u64 }
 
     pub(crate) struct ScanWith<Q: Codec<Option<TxnQuery>>> for Scan {
-        txns: Q, prefix: Bytes, after: Option<Bytes>, limit: u32, values: bool
-        where (1..=MAX_SCAN_KEYS).contains(&limit)
+        txns: Q, prefix: Bytes, after: Option<Bytes>, limit: u32 where (1..=MAX_SCAN_KEYS).contains(&limit),
+        values & sizes: ScanContent,
     }
     struct TxnQuery { within_us: u64, after_index: Option<u64>, pause_us: u64 }
     pub(crate) struct PageWith<I: Codec<Item>, R: Codec<Option<TxnReport>>> for Page {
@@ -98,6 +98,22 @@ impl JointCodec<Option<Bytes>, u64> for IdempotencyKey {
         };
         let fits = (1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len());
         if fits { Ok((Some(key), age_ms)) } else { Err(reader.out_of_range()) }
+    }
+}
+
+/// The content that a scan returns with its keys: `0` nothing, `1` values, `2` sizes.
+struct ScanContent;
+
+impl JointCodec<bool, bool> for ScanContent {
+    fn write_both(writer: &mut Writer, values: &bool, sizes: &bool) {
+        writer.u8(if *values { 1 } else { 2 * u8::from(*sizes) });
+    }
+
+    fn read_both(reader: &mut Reader) -> Result<(bool, bool)> {
+        match reader.u8()? {
+            id @ 0..=2 => Ok((id == 1, id == 2)),
+            _ => Err(reader.out_of_range()),
+        }
     }
 }
 

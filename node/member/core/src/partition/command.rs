@@ -108,6 +108,19 @@ pub struct Item {
     pub ttl_ms: Option<u64>,
 }
 
+impl Item {
+    /// Replaces the value with a size, as a little-endian `u32`. So pages of sizes need no messages of their own.
+    #[must_use]
+    pub fn with_size(self, bytes: usize) -> Self {
+        Self { value: Bytes::copy_from_slice(&u32::try_from(bytes).unwrap_or(u32::MAX).to_le_bytes()), ..self }
+    }
+
+    /// Returns the size that [`Self::with_size`] has set.
+    pub fn size(&self) -> Option<u32> {
+        self.value[..].try_into().ok().map(u32::from_le_bytes)
+    }
+}
+
 /// The values of some keys of one partition at one moment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Many {
@@ -129,6 +142,8 @@ pub struct Scan {
     pub limit: u32,
     /// Whether to return values.
     pub values: bool,
+    /// Whether each item has the [size](Item::with_size) instead of its value. Only without `values`, and from format level 16.
+    pub sizes: bool,
     /// Requests a [`TxnReport`]. Requires format level 3.
     pub txns: Option<TxnQuery>,
 }

@@ -98,7 +98,10 @@ pub(super) fn page_of(
                 let mut item = value.item_at(clock_ms);
                 // A skipped value still had to be read, so it counts in part.
                 bytes += key.len() + if scan.values { item.value.len() } else { record.len() / SKIPPED_VALUE_DIVISOR };
-                if !scan.values {
+                if scan.sizes {
+                    let value_bytes = item.value.len() + record.len() - wanted.len();
+                    item = item.with_size(value_bytes);
+                } else if !scan.values {
                     item.value = Bytes::new();
                 }
                 page.items.push((Bytes::copy_from_slice(key), item));

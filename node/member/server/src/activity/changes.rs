@@ -11,9 +11,7 @@
 //! Partitions know nothing about subjects. In the log, each audited write would also store its client on all replicas.
 
 use std::collections::VecDeque;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,12 +21,9 @@ use crossbeam_channel::{Receiver, Sender};
 use prometheus_client::metrics::counter::Counter;
 use serde::{Deserialize, Serialize};
 
-const NEW_FILE: &str = "changes.jsonl";
-const OLD_FILE: &str = "changes.old.jsonl";
+use super::line_files::LineFiles;
+
 const FILE_BYTES: u64 = 16 << 20;
-/// With less free space, the files are small. The audit of deletes must not take the space that these deletes need.
-const MIN_FREE_BYTES: u64 = 4 * FILE_BYTES;
-const SMALL_FILE_BYTES: u64 = 256 << 10;
 const QUEUE_LINES: usize = 32 * 1024;
 const QUEUE_BYTES: usize = 4 << 20;
 /// Maximum size of the events in one result.
@@ -83,9 +78,7 @@ impl Changes {
 
 impl Search {
     fn run(&self, data: &Path) -> io::Result<AuditLog> {
-        let open = |name| File::open(data.join(name)).map(Some).or_else(ignore_missing);
-        // If the new file becomes the old one in between, it is opened twice. In the other order, it would be missed.
-        let (new, old) = (open(NEW_FILE)?, open(OLD_FILE)?);
+        let [old, new] = files(data, FILE_BYTES).open()?;
         let (mut found, mut found_bytes, mut kept_since) = (VecDeque::new(), 0, None);
         let (hint, has_old, mut is_too_large) = (self.hint(), old.is_some(), false);
         for file in old.into_iter().chain(new) {
@@ -130,8 +123,8 @@ impl Search {
     }
 }
 
-fn ignore_missing<T>(error: io::Error) -> io::Result<Option<T>> {
-    if error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) }
+fn files(data: &Path, file_bytes: u64) -> LineFiles {
+    LineFiles::new(data, "changes", file_bytes)
 }
 
 fn write_lines(data: &Path, lines: &Receiver<String>, queued_bytes: &AtomicUsize, lost_lines: &Counter) {
@@ -139,9 +132,7 @@ fn write_lines(data: &Path, lines: &Receiver<String>, queued_bytes: &AtomicUsize
     while let Ok(first) = lines.recv() {
         let batch: Vec<String> = std::iter::once(first).chain(lines.try_iter().take(QUEUE_LINES)).collect();
         let text = batch.concat();
-        let is_tight =
-            rustix::fs::statvfs(data).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES);
-        let written = append(data, &text, if is_tight { SMALL_FILE_BYTES } else { FILE_BYTES });
+        let written = files(data, FILE_BYTES).append(&text);
         queued_bytes.fetch_sub(text.len(), Ordering::Relaxed);
         if let Err(error) = &written {
             lost_lines.inc_by(batch.len() as u64);
@@ -151,20 +142,6 @@ fn write_lines(data: &Path, lines: &Receiver<String>, queued_bytes: &AtomicUsize
         }
         has_failed = written.is_err();
     }
-}
-
-fn append(data: &Path, text: &str, file_bytes: u64) -> io::Result<()> {
-    let path = data.join(NEW_FILE);
-    if fs::metadata(&path).is_ok_and(|file| file.len() + text.len() as u64 > file_bytes) {
-        fs::rename(&path, data.join(OLD_FILE))?;
-    }
-    let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
-    let mut last = [b'\n'];
-    file.metadata()?.len().checked_sub(1).map_or(Ok(()), |at| file.read_exact_at(&mut last, at))?;
-    if last != [b'\n'] {
-        file.write_all(b"\n")?;
-    }
-    file.write_all(text.as_bytes())
 }
 
 #[cfg(test)]
@@ -178,6 +155,10 @@ mod tests {
         let ((key, key_base64), end) = (encode_owned(key), end.map(str::to_owned));
         let event = AuditEvent { time: time.to_string(), action, key, key_base64, end, ..AuditEvent::default() };
         serde_json::to_string(&event).unwrap() + "\n"
+    }
+
+    fn append(data: &Path, text: &str, file_bytes: u64) -> io::Result<()> {
+        files(data, file_bytes).append(text)
     }
 
     fn search(data: &Path, name: &[u8], is_exact: bool) -> AuditLog {

@@ -1,17 +1,23 @@
 //! Finds the busiest names with a fixed amount of memory.
 //!
-//! A table that is full forgets its less busy half. So a name with more than a 512th of its list's counts stays, and no count is too high.
-//! Each name has one candidate for its busiest client (the majority vote of Boyer and Moore, 1981).
+//! A table that is full keeps the busiest names of each order, and forgets the others. So a name with few large requests stays among many
+//! with more requests, and no count is too high. For each order, a name has one candidate for its busiest client (the majority vote of Boyer
+//! and Moore, 1981).
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
+use std::ops::AddAssign;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use annulus_api::activity::{Client, Named, Top, TopRow};
+use annulus_api::activity::{Client, Named, Top, TopRow, TopSort};
 
 /// Number of bytes of a name that are kept.
 pub(crate) const MAX_NAME_BYTES: usize = 256;
-const MAX_ROWS: usize = 1024;
+const MAX_ROWS: usize = 1536;
+/// Numbers of names that a full table keeps for each order.
+const KEPT_ROWS: [(TopSort, usize); 4] =
+    [(TopSort::Requests, 512), (TopSort::Load, 256), (TopSort::Bytes, 128), (TopSort::Keys, 128)];
 /// The rates are from the current window and the one before it.
 const WINDOW: Duration = Duration::from_secs(5);
 
@@ -40,13 +46,21 @@ pub(crate) struct Load {
     pub(crate) requests: f64,
     pub(crate) writes: f64,
     pub(crate) bytes: f64,
+    pub(crate) keys: f64,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Row {
     load: Load,
+    /// One for each order.
+    votes: [Vote; TopSort::ALL.len()],
+}
+
+/// The candidate for the busiest client of a name.
+#[derive(Debug, Clone, Default)]
+struct Vote {
     client: Option<Arc<Client>>,
-    /// The requests of `client`, minus those of other clients.
+    /// The count of `client`, minus that of other clients.
     lead: f64,
 }
 
@@ -84,11 +98,29 @@ pub(crate) fn truncated(name: &[u8]) -> &[u8] {
     &name[..end]
 }
 
-impl Row {
+impl Load {
+    fn of(self, sort: TopSort) -> f64 {
+        sort.select(self.requests, self.bytes, self.keys)
+    }
+
+    /// Puts the busier one first. The load decides between equal ones.
+    fn compare(self, other: Self, sort: TopSort) -> Ordering {
+        let by = |sort| other.of(sort).total_cmp(&self.of(sort));
+        by(sort).then_with(|| by(TopSort::Load))
+    }
+}
+
+impl AddAssign for Load {
+    fn add_assign(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.writes += other.writes;
+        self.bytes += other.bytes;
+        self.keys += other.keys;
+    }
+}
+
+impl Vote {
     fn add(&mut self, other: Self) {
-        self.load.requests += other.load.requests;
-        self.load.writes += other.load.writes;
-        self.load.bytes += other.load.bytes;
         self.lead += if self.client == other.client { other.lead } else { -other.lead };
         if self.lead < 0.0 || self.client.is_none() {
             (self.client, self.lead) = (other.client, self.lead.abs());
@@ -101,16 +133,18 @@ impl Tables {
         let rows = &mut self.rows[list];
         if rows.len() >= MAX_ROWS && !rows.contains_key(&name) {
             let mut all = Vec::from_iter(rows.drain());
-            all.select_nth_unstable_by(MAX_ROWS / 2, |one, other| {
-                other.1.load.requests.total_cmp(&one.1.load.requests)
-            });
-            rows.extend(all.into_iter().take(MAX_ROWS / 2));
+            for (sort, count) in KEPT_ROWS {
+                all.select_nth_unstable_by(count, |one, other| one.1.load.compare(other.1.load, sort));
+                rows.extend(all.drain(..count));
+            }
         }
-        rows.entry(name).or_default().add(row);
+        let sum = rows.entry(name).or_default();
+        sum.load += row.load;
+        sum.votes.iter_mut().zip(row.votes).for_each(|(sum, vote)| sum.add(vote));
     }
 
-    /// Adds the rates of one member.
-    pub(crate) fn add_report(&mut self, mut report: Top) {
+    /// Adds the rates of one member, which has reported them in this order.
+    pub(crate) fn add_report(&mut self, mut report: Top, sort: TopSort) {
         self.requests += report.requests_per_second;
         for (list, rows) in report.lists_mut().into_iter().enumerate() {
             for row in rows.drain(..) {
@@ -119,23 +153,23 @@ impl Tables {
                     requests: row.requests_per_second,
                     writes: row.writes_per_second,
                     bytes: row.bytes_per_second,
+                    keys: row.keys_per_second,
                 };
-                let name = Name { keyspace, bytes, is_truncated: row.truncated };
-                let lead = row.client_min_per_second.unwrap_or_default();
-                self.add(list, name, Row { load, client: row.client.map(Arc::new), lead });
+                let mut added = Row { load, ..Row::default() };
+                added.votes[sort as usize] =
+                    Vote { client: row.client.map(Arc::new), lead: row.client_min_per_second.unwrap_or_default() };
+                self.add(list, Name { keyspace, bytes, is_truncated: row.truncated }, added);
             }
         }
     }
 
     /// Returns up to `limit` rows of each list, with the numbers divided by `seconds`.
-    pub(crate) fn report(&self, seconds: f64, limit: usize) -> Top {
+    pub(crate) fn report(&self, seconds: f64, limit: usize, sort: TopSort) -> Top {
         let rate = |count: f64| (count / seconds * 100.0).round() / 100.0;
         let mut top = Top { seconds, requests_per_second: rate(self.requests), ..Top::default() };
         for (list, rows) in top.lists_mut().into_iter().zip(&self.rows) {
             let mut rows = Vec::from_iter(rows);
-            rows.sort_unstable_by(|one, other| {
-                other.1.load.requests.total_cmp(&one.1.load.requests).then(one.0.cmp(other.0))
-            });
+            rows.sort_unstable_by(|one, other| one.1.load.compare(other.1.load, sort).then_with(|| one.0.cmp(other.0)));
             list.extend(rows.into_iter().take(limit).map(|(name, row)| TopRow {
                 name: Named::new(&name.bytes),
                 truncated: name.is_truncated,
@@ -143,8 +177,9 @@ impl Tables {
                 requests_per_second: rate(row.load.requests),
                 writes_per_second: rate(row.load.writes),
                 bytes_per_second: rate(row.load.bytes),
-                client: row.client.as_deref().cloned(),
-                client_min_per_second: Some(rate(row.lead)),
+                keys_per_second: rate(row.load.keys),
+                client: row.votes[sort as usize].client.as_deref().cloned(),
+                client_min_per_second: Some(rate(row.votes[sort as usize].lead)),
             }));
         }
         top
@@ -159,24 +194,24 @@ impl Default for Windows {
 }
 
 impl Windows {
-    /// Counts a sample that represents `weight` requests.
-    pub(crate) fn count(&self, now: Instant, weight: u32, client: Client, names: Vec<(List, Name, Load)>) {
-        let (weight, client) = (f64::from(weight), Arc::new(client));
+    /// Counts a sample that represents this number of requests. Its loads are already multiplied.
+    pub(crate) fn count(&self, now: Instant, requests: f64, client: &Arc<Client>, names: Vec<(List, Name, Load)>) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.advance(now);
-        state.current.requests += weight;
-        for (list, name, Load { requests, writes, bytes }) in names {
-            let load = Load { requests: requests * weight, writes: writes * weight, bytes: bytes * weight };
-            state.current.add(
-                list as usize,
-                name,
-                Row { load, client: Some(Arc::clone(&client)), lead: load.requests },
-            );
+        state.current.requests += requests;
+        for (list, name, load) in names {
+            let vote = |at: usize| Vote { client: Some(Arc::clone(client)), lead: load.of(TopSort::ALL[at]) };
+            state.current.add(list as usize, name, Row { load, votes: std::array::from_fn(vote) });
         }
     }
 
-    /// Returns the rates of up to `limit` names of each list.
+    /// Returns the rates of the `limit` names of each list that have the highest load.
     pub(crate) fn report(&self, now: Instant, limit: usize) -> Top {
+        self.sorted_report(now, limit, TopSort::Load)
+    }
+
+    /// Returns the rates of the first `limit` names of each list.
+    pub(crate) fn sorted_report(&self, now: Instant, limit: usize, sort: TopSort) -> Top {
         let (mut sum, current, since) = {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             state.advance(now);
@@ -186,7 +221,7 @@ impl Windows {
         for (list, rows) in current.rows.into_iter().enumerate() {
             rows.into_iter().for_each(|(name, row)| sum.add(list, name, row));
         }
-        sum.report(now.saturating_duration_since(since).as_secs_f64().max(1.0), limit)
+        sum.report(now.saturating_duration_since(since).as_secs_f64().max(1.0), limit, sort)
     }
 }
 
@@ -207,9 +242,34 @@ mod tests {
     use super::*;
 
     fn count(windows: &Windows, at: Instant, subject: &str, key: &str) {
-        let load = Load { requests: 1.0, writes: 1.0, bytes: 10.0 };
-        let client = Client { subject: Some(subject.to_owned()), ..Client::default() };
-        windows.count(at, 2, client, vec![(List::Keys, Name::new(None, key.as_bytes()), load)]);
+        count_load(windows, at, subject, key, Load { requests: 2.0, writes: 2.0, bytes: 20.0, keys: 2.0 });
+    }
+
+    fn count_load(windows: &Windows, at: Instant, subject: &str, key: &str, load: Load) {
+        let client = Arc::new(Client { subject: Some(subject.to_owned()), ..Client::default() });
+        windows.count(at, load.requests, &client, vec![(List::Keys, Name::new(None, key.as_bytes()), load)]);
+    }
+
+    #[test]
+    fn each_order_keeps_its_first_name_and_client_among_names_with_more_requests() {
+        let (windows, start) = (Windows::default(), Instant::now());
+        let one = Load { requests: 1.0, ..Load::default() };
+        count_load(&windows, start, "reader", "shared", Load { bytes: 9e6, ..one });
+        count_load(&windows, start, "counter", "counted", Load { keys: 5e4, ..one });
+        for number in 0..10_000 {
+            count(&windows, start, "scanner", &number.to_string());
+            if number >= 9900 {
+                count(&windows, start, "poller", "shared");
+            }
+        }
+        let first = |sort| {
+            let mut sum = Tables::default();
+            sum.add_report(windows.sorted_report(start, 1, sort), sort);
+            let row = sum.report(1.0, 1, sort).keys.remove(0);
+            format!("{} {}", row.name.name.unwrap(), row.client.unwrap().subject.unwrap())
+        };
+        let firsts = Vec::from_iter(TopSort::ALL.iter().copied().map(first));
+        assert_eq!(firsts, ["shared reader", "shared poller", "shared reader", "counted counter"]);
     }
 
     #[test]
@@ -243,17 +303,20 @@ mod tests {
             (0..requests).for_each(|_| count(&members[member], start, subject, "hot"));
         }
         for member in &members {
-            sum.add_report(member.report(start, 9));
+            sum.add_report(member.report(start, 9), TopSort::Load);
         }
-        assert_eq!(sum.report(1.0, 9).keys.remove(0).client.unwrap().subject.as_deref(), Some("flooder"));
+        assert_eq!(
+            sum.report(1.0, 9, TopSort::Load).keys.remove(0).client.unwrap().subject.as_deref(),
+            Some("flooder")
+        );
     }
 
     #[test]
     fn the_rates_of_members_add_up() {
         let (windows, start, mut sum) = (Windows::default(), Instant::now(), Tables::default());
         count(&windows, start, "a", &"é".repeat(200));
-        (0..3).for_each(|_| sum.add_report(windows.report(start, 9)));
-        let row = sum.report(1.0, 9).keys.remove(0);
+        (0..3).for_each(|_| sum.add_report(windows.report(start, 9), TopSort::Load));
+        let row = sum.report(1.0, 9, TopSort::Load).keys.remove(0);
         assert_eq!((row.name.name, row.truncated), (Some("é".repeat(128)), true));
         assert_eq!([row.requests_per_second, row.bytes_per_second].map(f64::to_bits), [6.0, 60.0].map(f64::to_bits));
     }

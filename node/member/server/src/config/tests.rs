@@ -199,3 +199,19 @@ fn security_settings_are_complete_and_consistent() {
         assert!(error.contains(expected), "{yaml}: {error}");
     }
 }
+
+#[test]
+fn a_doubtful_value_gets_a_warning_and_the_printed_configuration_gets_none() {
+    let yaml = "name: n1\ndata: /data\nweight: 0100\nmax_connections: 10.000\ncache_bytes:\nlanes: null\n";
+    let config = read(yaml).unwrap().complete().unwrap();
+    let expected = [
+        "annulus.yaml:3:9: weight: `0100` is read as 64",
+        "annulus.yaml:4:18: max_connections: `10.000` is read as 10,",
+        "annulus.yaml:5:1: cache_bytes: an empty value",
+    ];
+    assert_eq!(config.warnings.len(), expected.len(), "{:?}", config.warnings);
+    for (warning, expected) in config.warnings.iter().zip(expected) {
+        assert!(warning.contains(expected), "{warning}");
+    }
+    assert_eq!(read(&serde_json::to_string(&config).unwrap()).unwrap().warnings, [""; 0]);
+}

@@ -105,6 +105,8 @@ pub async fn serve<R: Router + 'static>(
     tokio::select! {
         _ = join(serving, watched) => {}
         () = insight::limit_exchange::run(&edge), if port == Port::Admin => {}
+        () = insight::recording::run(&edge), if port == Port::Admin => {}
+        () = insight::last_backup::catch_up(&edge), if port == Port::Admin => {}
     }
 }
 
@@ -162,8 +164,12 @@ impl<R: Router + 'static> Edge<R> {
     ) -> Response {
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
-        let route = Route::of(self.port.into(), parts.uri.path());
-        let visit = Visit::new(self, Target::Route(route), &parts, connection.source());
+        let has_console = self.port == Port::Client && self.resources.limits.console;
+        let route = match Route::of(self.port.into(), parts.uri.path()) {
+            Route::Unknown if has_console && console::is_browser_at_root(&parts) => Route::Console,
+            route => route,
+        };
+        let visit = Visit::new(self, gate, Target::Route(route), &parts, connection.source());
         let origins = (route == Route::Watch).then_some(&self.resources.limits.watches.allowed_origins);
         let mut result = match Headers::read(&parts, exchange.fault()) {
             Ok(_) if let Some(response) = origins.and_then(|origins| cors::preflight(origins, &parts)) => Ok(response),
@@ -217,7 +223,7 @@ impl<R: Router + 'static> Edge<R> {
             exchange.take_turn().await;
         }
         let result = match self.check_request(caller, route, parts, headers) {
-            Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, gate, connection, caller, parts)).await,
+            Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, gate, connection, visit, parts)).await,
             Ok(()) if route == Route::Key => kv::handle(self, visit, parts, headers, body).await,
             // Boxed, because hyper moves this future for each request, and it is as large as its largest handler.
             Ok(()) => Box::pin(self.handle(received, body)).await,
@@ -271,7 +277,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::Batch => batch::post(self, gate, visit, parts, headers, body, exchange).await,
             Route::Touch => touch::post(self, visit, parts, headers, body, exchange).await,
             Route::Lock | Route::LockRenew => lock::handle(self, visit, route, parts, headers, body).await,
-            Route::Locks => locks::view::list(self, caller, parts.uri.query()).await,
+            Route::Locks => locks::view::list(self, visit, parts.uri.query()).await,
             Route::Renewals => renewals::post(self, gate, visit, parts, headers, body, exchange).await,
             Route::NewTxn => txn::post(self, visit, parts, headers, body, exchange).await,
             Route::Txn => txn::view::get(self, caller, parts).await,
@@ -295,6 +301,15 @@ impl<R: Router + 'static> Edge<R> {
             | Route::Slow
             | Route::Audit
             | Route::Overview
+            | Route::StoreHealth
+            | Route::Timeline
+            | Route::Caller
+            | Route::Watches
+            | Route::OpenWatch
+            | Route::KeyspaceKeys
+            | Route::KeyspaceLeases
+            | Route::KeyspaceLocks
+            | Route::KeyspaceRevisions
             | Route::AdminLastBackup
             | Route::AdminQuestions => Box::pin(insight::handle(self, visit, route, parts, body)).await,
             Route::Console | Route::ConsoleFile => {

@@ -14,6 +14,7 @@ use super::rates::Demand;
 pub(crate) struct Collector {
     /// The start of the last count, and its result.
     used: Option<(Instant, BTreeMap<String, Amount>)>,
+    is_partial: bool,
     /// The latest report of each member.
     reports: BTreeMap<MemberId, (Instant, Demand)>,
     total: Demand,
@@ -24,6 +25,9 @@ pub(crate) struct Collector {
 pub(crate) struct Sums {
     /// Keys and bytes by prefix.
     pub(crate) used: BTreeMap<String, (u64, u64)>,
+    /// Whether the count lacks keys, so that the real use can be higher.
+    #[serde(default)]
+    pub(crate) is_partial: bool,
     /// Time since the count began.
     pub(crate) age_ms: u64,
     /// The demand at all other members.
@@ -32,8 +36,8 @@ pub(crate) struct Sums {
 
 impl Collector {
     /// Sets the result of a count that began at `started`.
-    pub(crate) fn set_used(&mut self, started: Instant, used: BTreeMap<String, Amount>) {
-        self.used = Some((started, used));
+    pub(crate) fn set_used(&mut self, started: Instant, used: BTreeMap<String, Amount>, is_partial: bool) {
+        (self.used, self.is_partial) = (Some((started, used)), is_partial);
     }
 
     /// Forgets the count, because another member is the collector now.
@@ -43,7 +47,7 @@ impl Collector {
 
     /// Replaces the report of a member, and forgets those that are older than `max_age`.
     pub(crate) fn exchange(&mut self, now: Instant, member: MemberId, demand: Demand, max_age: Duration) -> Sums {
-        let Self { used, reports, total } = self;
+        let Self { used, is_partial, reports, total } = self;
         for (_, (_, old)) in reports.extract_if(.., |id, (at, _)| *id == member || *at + max_age < now) {
             add(total, &old, -1.0);
         }
@@ -55,7 +59,7 @@ impl Collector {
         let Some((started, used)) = used else { return Sums { others, ..Sums::default() } };
         let age_ms = u64::try_from(now.saturating_duration_since(*started).as_millis()).unwrap_or(u64::MAX);
         let used = used.iter().map(|(prefix, amount)| (prefix.clone(), (amount.keys, amount.bytes))).collect();
-        Sums { used, age_ms, others }
+        Sums { used, is_partial: *is_partial, age_ms, others }
     }
 }
 

@@ -25,7 +25,11 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(20);
 
 /// The use of all quotas, as one member knows it.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger(HashMap<String, Account>);
+pub(crate) struct Ledger {
+    accounts: HashMap<String, Account>,
+    /// Whether the last count has lacked keys.
+    pub(crate) is_partial: bool,
+}
 
 #[derive(Debug, Default)]
 struct Account {
@@ -49,6 +53,8 @@ pub(crate) struct Exceeded<'a> {
     pub(crate) limit: Limit,
     pub(crate) max: u64,
     pub(crate) used: u64,
+    /// The amount that the write adds.
+    pub(crate) growth: u64,
     /// Whether the write does not fit even without the recent ones.
     pub(crate) is_certain: bool,
 }
@@ -80,28 +86,28 @@ impl Ledger {
     }
 
     fn account(&mut self, now: Instant, quota: &Quota) -> &mut Account {
-        if !self.0.contains_key(&quota.keys) {
-            self.0.insert(quota.keys.clone(), Account::default());
+        if !self.accounts.contains_key(&quota.keys) {
+            self.accounts.insert(quota.keys.clone(), Account::default());
         }
-        let account = self.0.get_mut(&quota.keys).expect("it was just inserted");
+        let account = self.accounts.get_mut(&quota.keys).expect("it was just inserted");
         account.forget(|start| start + FORGOTTEN_AFTER < now);
         account
     }
 
     /// Sets the use of a prefix from a count that began at `counted_at`.
     pub(crate) fn set_used(&mut self, prefix: String, used: Amount, counted_at: Instant) {
-        let account = self.0.entry(prefix).or_default();
+        let account = self.accounts.entry(prefix).or_default();
         account.used = Some(used);
         account.forget(|start| start + APPLIED_AFTER < counted_at);
     }
 
     /// Forgets the prefixes that no longer have one of these sorted quotas.
     pub(crate) fn retain(&mut self, quotas: &[Quota]) {
-        self.0.retain(|prefix, _| quotas.binary_search_by(|quota| quota.keys.cmp(prefix)).is_ok());
+        self.accounts.retain(|prefix, _| quotas.binary_search_by(|quota| quota.keys.cmp(prefix)).is_ok());
     }
 
     pub(crate) fn used(&self, prefix: &str) -> Option<Amount> {
-        self.0.get(prefix)?.used
+        self.accounts.get(prefix)?.used
     }
 }
 
@@ -119,7 +125,7 @@ impl Account {
             let room = max.saturating_sub(used);
             let fits =
                 part(self.sum.all) + growth <= room && (!is_guess || part(self.sum.guessed) + growth <= room / 2);
-            (growth > 0 && !fits).then_some(Exceeded { quota, limit, max, used, is_certain: growth > room })
+            (growth > 0 && !fits).then_some(Exceeded { quota, limit, max, used, growth, is_certain: growth > room })
         };
         let both =
             [check(Limit::Bytes, quota.max_bytes, |it| it.bytes), check(Limit::Keys, quota.max_keys, |it| it.keys)];
@@ -176,7 +182,7 @@ mod tests {
         let (outer, inner) = (Quota::new("a", Some(10), None), Quota::new("a/", None, Some(5)));
         let (now, mut ledger) = (Instant::now(), Ledger::default());
         ledger.set_used("a/".to_owned(), Amount { keys: 6, bytes: 0 }, now);
-        let exceeded = Exceeded { quota: &inner, limit: Limit::Keys, max: 5, used: 6, is_certain: true };
+        let exceeded = Exceeded { quota: &inner, limit: Limit::Keys, max: 5, used: 6, growth: 1, is_certain: true };
         assert_eq!(ledger.reserve(now, &[(&outer, KEY), (&inner, KEY)], false), Err(exceeded));
         assert_eq!(ledger.reserve(now, &[(&outer, KEY), (&inner, Amount { keys: 0, bytes: 10 })], false), Ok(()));
     }

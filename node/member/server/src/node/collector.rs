@@ -138,10 +138,10 @@ impl Collector for NodeCollector {
 impl NodeCollector {
     /// Encodes the keyspaces that this member leads.
     fn encode_keyspaces(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let keyspaces: Vec<Status> = self.shared.gauges.iter().flat_map(|lane| lane.keyspaces().clone()).collect();
+        let keyspaces = Vec::from_iter(self.shared.gauges.iter().flat_map(|lane| lane.keyspaces().clone()));
         for (name, help, read) in KEYSPACE_GAUGES {
             let mut family = encoder.encode_descriptor(name, help, None, ConstGauge::new(0_i64).metric_type())?;
-            for status in &keyspaces {
+            for (_, status) in &keyspaces {
                 let value = ConstGauge::new(i64::try_from(read(status)).unwrap_or(i64::MAX));
                 value.encode(family.encode_family(&[("keyspace", status.name.as_str())])?)?;
             }

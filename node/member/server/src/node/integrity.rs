@@ -102,9 +102,20 @@ fn shortened(reason: &str) -> String {
 impl Collector for IntegrityReader {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let Integrity { checked_ms, damaged, damage, disputed, quarantine, .. } = self.read();
+        let is_unchecked = self.shared.gauges.iter().any(|lane| lane.health().checked_ms == Some(None));
         let gauges = [
             ("damaged_replicas", "Replicas that are damaged and not repaired yet", Some(u64::from(damaged))),
             ("last_check_timestamp_seconds", "Time of the last complete check", checked_ms.map(|ms| ms / 1000)),
+            (
+                "first_check_pending",
+                "Whether a partition of this member has never had a complete check",
+                Some(u64::from(is_unchecked)),
+            ),
+            (
+                "partitions_disputed",
+                "Partitions of this member whose replicas differ without a majority",
+                Some(disputed.len() as u64),
+            ),
             ("check_interval_seconds", "Time between two regular checks, or 0", Some(self.check_interval.as_secs())),
             (
                 "volume_quarantine_timestamp_seconds",

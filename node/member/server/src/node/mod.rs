@@ -20,5 +20,6 @@ mod quarantine;
 mod rejoin;
 mod routing;
 mod start;
+mod store_metrics;
 
 pub use start::{Error, run};

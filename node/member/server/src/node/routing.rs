@@ -262,6 +262,21 @@ impl Router for NodeRouter {
         faults::list(&self.parts.shared, self.parts.clock.now())
     }
 
+    fn led_keyspaces(&self) -> Vec<(u64, annulus_core::partition::keyspace::Status)> {
+        let NodeParts { shared, clock, .. } = &self.parts;
+        // A lane whose round does not end may have lost its leaderships.
+        shared
+            .gauges
+            .iter()
+            .filter(|lane| lane.is_ticking(clock.now()))
+            .flat_map(|lane| lane.keyspaces().clone())
+            .collect()
+    }
+
+    fn elections(&self) -> u64 {
+        self.parts.shared.health.elections.get()
+    }
+
     fn write_time(&self) -> Duration {
         self.parts.shared.health.write_time()
     }

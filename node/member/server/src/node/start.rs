@@ -26,6 +26,7 @@ use super::membership::{MemberInfo, Membership};
 use super::monitor::MonitorThread;
 use super::quarantine::{self, handle_damage};
 use super::routing::{NodeParts, NodeRouter};
+use super::store_metrics::StoreMetrics;
 use super::{addresses, faults, lost_writes, rejoin};
 use crate::activity::Activity;
 use crate::budgets::Budgets;
@@ -426,6 +427,7 @@ fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Result<Arc
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
     metrics.register(|registry| registry.register_collector(Box::new(parts.integrity.clone())));
+    metrics.register(|registry| registry.register_collector(Box::new(StoreMetrics::new(parts))));
     metrics.register(|registry| faults::register(registry, &parts.shared, parts.clock));
     let files = open_files::raise_limit().saturating_sub(RESERVED_FILES).max(1);
     let connections = connections_that_fit(config.max_connections.as_usize(), files);

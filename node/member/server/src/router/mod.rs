@@ -16,7 +16,7 @@ use annulus_api::role::LocalRole;
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
-use annulus_core::partition::Consistency;
+use annulus_core::partition::{Consistency, keyspace};
 use annulus_core::recovery::{self, Survey};
 use bytes::Bytes;
 
@@ -76,6 +76,16 @@ pub trait Router: 'static {
     /// Returns the faults of members and links that this member knows.
     fn faults(&self) -> Vec<Fault> {
         Vec::new()
+    }
+
+    /// Returns the keyspaces that this member leads, each with its id.
+    fn led_keyspaces(&self) -> Vec<(u64, keyspace::Status)> {
+        Vec::new()
+    }
+
+    /// Returns the number of elections that this member has won since its start.
+    fn elections(&self) -> u64 {
+        0
     }
 
     /// Creates the store with `map` as its first map. Succeeds if that was already done.

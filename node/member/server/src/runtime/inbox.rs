@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn one_slow_input_makes_the_inbox_heavy() {
-        let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, txns: None };
+        let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, sizes: false, txns: None };
         let scan = Operation::Scan { scan, consistency: Consistency::Stale };
         for heavy in [request(scan), put(1 << 20), LaneInput::Evict(true)] {
             let inbox = inbox();

@@ -102,7 +102,7 @@ pub struct LaneGauges {
     pub checked_bytes: AtomicU64,
     /// `None` before the first tick.
     health: Mutex<Option<LaneHealth>>,
-    keyspaces: Mutex<Vec<keyspace::Status>>,
+    keyspaces: Mutex<Vec<(u64, keyspace::Status)>>,
     role: Mutex<Option<LocalRole>>,
 }
 
@@ -112,8 +112,8 @@ impl LaneGauges {
         now.0 < self.valid_until_us.load(Ordering::Relaxed)
     }
 
-    /// Returns the keyspaces of the partitions that the lane leads.
-    pub(crate) fn keyspaces(&self) -> MutexGuard<'_, Vec<keyspace::Status>> {
+    /// Returns the keyspaces of the partitions that the lane leads, each with its id.
+    pub(crate) fn keyspaces(&self) -> MutexGuard<'_, Vec<(u64, keyspace::Status)>> {
         self.keyspaces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

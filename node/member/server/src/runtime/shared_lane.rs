@@ -91,7 +91,11 @@ impl SharedLane {
             replicas += 1;
             if replica.leads() {
                 leaders += 1;
-                keyspaces.extend(replica.partition().into_iter().flat_map(|partition| partition.keyspaces()));
+                keyspaces.extend(replica.partition().into_iter().flat_map(|partition| {
+                    partition
+                        .keyspaces()
+                        .filter_map(|status| Some((partition.keyspace_header(&status.name)?.id, status)))
+                }));
                 let (held, waiting) = replica.locks();
                 locks += held;
                 lock_waiters += waiting;

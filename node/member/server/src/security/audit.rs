@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use annulus_api::activity::Client;
 use annulus_http::{Problem, Response};
 use crossbeam_channel::{Receiver, Sender};
 use prometheus_client::metrics::counter::Counter;
@@ -49,6 +50,18 @@ struct Line<'a> {
     #[serde(flatten)]
     event: Event<'a>,
     reason: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ends: Option<&'a Ended>,
+}
+
+/// The watch or the lease that an admin action ends.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Ended {
+    /// `watch` or `lease`.
+    pub(crate) kind: &'static str,
+    pub(crate) id: String,
+    pub(crate) keyspace: Option<String>,
+    pub(crate) client: Option<Client>,
 }
 
 /// An admin action. It is written when it is dropped, so also if its client disconnects before the response.
@@ -56,6 +69,9 @@ pub(crate) struct Action<'a> {
     audit: &'a Audit,
     event: Event<'a>,
     reason: Option<&'static str>,
+    pub(crate) ends: Option<Ended>,
+    /// Set if every client of an open store may take the action. Its line then counts like a change.
+    pub(crate) is_open: bool,
 }
 
 impl Audit {
@@ -71,7 +87,7 @@ impl Audit {
 
     pub(crate) fn rejected(&self, event: Event<'_>, reason: &str) {
         self.rejections.inc();
-        self.queue("rejected", event, Some(reason), QUEUE_LINES / 2);
+        self.queue("rejected", event, Some(reason), None, QUEUE_LINES / 2);
         let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *logged_at = Some(Instant::now());
@@ -91,14 +107,21 @@ impl Audit {
     }
 
     pub(crate) fn action<'a>(&'a self, event: Event<'a>) -> Action<'a> {
-        Action { audit: self, event, reason: Some("the client disconnected; the outcome is unknown") }
+        Action {
+            audit: self,
+            event,
+            reason: Some("the client disconnected; the outcome is unknown"),
+            ends: None,
+            is_open: false,
+        }
     }
 
-    fn queue(&self, audit: &'static str, event: Event<'_>, reason: Option<&str>, limit: usize) {
+    fn queue(&self, audit: &'static str, event: Event<'_>, reason: Option<&str>, ends: Option<&Ended>, limit: usize) {
         let Some(lines) = &self.lines else { return };
         let line = || {
             let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
-            serde_json::to_string(&Line { time, audit, event, reason }).expect("strings and numbers always serialise")
+            serde_json::to_string(&Line { time, audit, event, reason, ends })
+                .expect("strings and numbers always serialise")
         };
         if lines.len() >= limit || lines.try_send(line() + "\n").is_err() {
             self.lost_lines.inc();
@@ -118,7 +141,8 @@ impl Action<'_> {
 
 impl Drop for Action<'_> {
     fn drop(&mut self) {
-        self.audit.queue("admin", self.event, self.reason, QUEUE_LINES);
+        let limit = if self.is_open { QUEUE_LINES / 4 * 3 } else { QUEUE_LINES };
+        self.audit.queue("admin", self.event, self.reason, self.ends.as_ref(), limit);
     }
 }
 

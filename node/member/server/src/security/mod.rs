@@ -101,7 +101,8 @@ impl InEffect {
             verifier,
             passwords: Arc::new(passwords.clone()),
             rules,
-            has_keyspace_rules: !keyspace_rules.is_empty() || !prefix_rules.is_empty(),
+            has_keyspace_rules: !keyspace_rules.is_empty()
+                || prefix_rules.values().any(|rule| !rule.is_for_all_keyspaces()),
             limits: LimitIndex::new(limits),
             has_limits: !limits.is_empty(),
             audit: AuditIndex::new(audit),
@@ -241,6 +242,11 @@ impl Security {
             status.problem = in_use.problem;
         }
         status
+    }
+
+    /// Returns the start of the validity of the member's certificate.
+    pub(crate) fn certificate_issued_s(&self) -> Option<i64> {
+        Some(self.tls.as_ref()?.in_use().certificate.not_before_s)
     }
 }
 

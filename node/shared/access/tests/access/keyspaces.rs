@@ -1,8 +1,8 @@
 //! Access rules for keyspaces.
 
 use annulus_access::{
-    ALL_CERTIFICATES, Can, FullPolicy, Grant, KeyspaceRule, Password, Policy, PrefixRule, Rights, Rule, RuleIndex,
-    Subject, Verifier,
+    ALL_CERTIFICATES, ALL_KEYSPACES, Can, FullPolicy, Grant, KeyspaceRule, Password, Policy, PrefixRule, Rights, Rule,
+    RuleIndex, Subject, Verifier,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -29,6 +29,25 @@ fn rights_on_keys_and_on_keyspaces_do_not_include_each_other() {
     assert_eq!([&root, &alice, &bob].map(|rights| rights.keyspace(Can::Read)), [None, Some("shop"), Some("shop")]);
     assert_eq!([&root, &alice, &bob].map(|rights| rights.keyspace(Can::Write)), [None, Some("shop"), None]);
     assert!(!alice.is_empty() && !Can::ALL.into_iter().any(|can| alice.allows_any(can)));
+}
+
+#[test]
+fn the_right_on_all_keyspaces_selects_none_and_is_not_part_of_admin() {
+    let all = |names| PrefixRule::new(users(names), ALL_KEYSPACES, vec![Grant::keys("", &[Can::Read])]);
+    let own = rule("alice", "shop", BOTH);
+    let index = RuleIndex::new([&everything("root")]).with_keyspaces([&own]).with_prefixes([&all("alice bob")]);
+    let subjects = ["root", "alice", "bob"].map(|user| index.rights_of(user));
+    assert_eq!(subjects.each_ref().map(|rights| rights.keyspace(Can::Read)), [None, Some("shop"), None]);
+    assert_eq!(subjects.each_ref().map(|rights| rights.in_all_keyspaces().is_some()), [false, true, true]);
+    assert!(!subjects[2].is_empty() && !subjects[2].allows_any(Can::Read));
+
+    let mut full = FullPolicy::default();
+    full.keyspace_rules = Some([("own".into(), own)].into());
+    full.prefix_rules = Some([("all".into(), all("alice"))].into());
+    assert_eq!(full.validate_keyspace_rules(), Ok(()));
+    assert!(all(ALL_CERTIFICATES).validate().unwrap_err().contains("name each user"));
+    // Members of older releases could read this kind of rule.
+    assert!(rule("alice", ALL_KEYSPACES, BOTH).validate().is_err());
 }
 
 #[test]

@@ -16,8 +16,8 @@ use super::policy;
 use crate::problem::Problem;
 use crate::watch::EventName;
 use crate::{
-    Id, Page, activity, admin, backup, batch, check, key, keyspace, lock, overview, plan, recovery, ring, role, txn,
-    usage, watch,
+    Id, Page, activity, admin, backup, batch, caller, check, health, key, keyspace, keyspace_keys, lock, overview,
+    owners, plan, recovery, ring, role, timeline, txn, usage, watch,
 };
 
 const PATHS: &str = include_str!("paths.json");
@@ -53,6 +53,8 @@ fn schemas() -> BTreeMap<String, Schema> {
     add!(backup::RestoreBegin, backup::RestoreFinish, backup::Restore);
     add!(backup::KeyspaceLoadBegin, backup::KeyspaceLoadFinish, backup::KeyspaceLoad);
     add!(role::RoleState, role::RoleChange);
+    add!(health::Health, timeline::Timeline, timeline::Revisions, caller::Caller, keyspace_keys::KeyspaceKeys);
+    add!(owners::WatchList, owners::LeaseList, owners::KeyspaceLockList);
     add!(activity::Top, activity::SlowRequests, activity::AuditLog, usage::Usage);
     add!(overview::Overview, overview::BackupFinished);
     let pages = [

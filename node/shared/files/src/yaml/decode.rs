@@ -7,7 +7,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeser
 use serde::forward_to_deserialize_any;
 
 use super::scalar::{Resolved, Scalar};
-use super::tree::{Content, Field, Node};
+use super::tree::{Content, Field, Node, ReadAs};
 use crate::wording::{plain, shown};
 
 /// A mismatch between the tree and the target type.
@@ -84,6 +84,7 @@ impl<'n> Reader<'n> {
 
     fn integer<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         let Some(integer) = self.scalar().and_then(Scalar::as_integer) else { return Err(self.type_error(&visitor)) };
+        self.0.read_as.set(Some(ReadAs::Integer(integer)));
         visit_integer(integer, visitor).map_err(|fault| fault.at(self.0.at))
     }
 
@@ -98,7 +99,9 @@ impl<'n> Reader<'n> {
         let Content::Object(fields) = &self.0.content else { return Err(self.type_error(&visitor)) };
         // A field without a value counts as absent. An unknown field is still an error.
         let is_known = |field: &Field| known.is_none_or(|known| known.contains(&&*field.name));
-        let fields = fields.iter().filter(|field| !(field.value.is_null() && is_known(field)));
+        let is_absent = |field: &&Field| field.value.is_null() && is_known(field);
+        fields.iter().filter(is_absent).for_each(|field| field.value.read_as.set(Some(ReadAs::Absent)));
+        let fields = fields.iter().filter(|field| !is_absent(field));
         visitor.visit_map(Fields { fields, value: None }).map_err(|fault| fault.at(self.0.at))
     }
 }
@@ -133,9 +136,9 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         let read = match scalar.resolve() {
             Resolved::Null => visitor.visit_unit(),
             Resolved::Bool(value) => visitor.visit_bool(value),
-            Resolved::Integer(value) => visit_integer(value, visitor),
+            Resolved::Integer(_) => self.integer(visitor),
             Resolved::Float(value) => visitor.visit_f64(value),
-            Resolved::Text(text) => visitor.visit_str(text),
+            Resolved::Text(_) => self.deserialize_str(visitor),
         };
         read.map_err(|fault: DecodeError| fault.at(self.0.at))
     }
@@ -149,6 +152,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
 
     /// Any single value is text where text is expected: `1.10` stays `1.10`, and `no` stays `no`.
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
+        self.0.read_as.set(Some(ReadAs::Text));
         match self.scalar().filter(|scalar| !scalar.is_null()) {
             Some(scalar) => visitor.visit_str(&scalar.text).map_err(|fault: DecodeError| fault.at(self.0.at)),
             None => Err(self.type_error(&visitor)),

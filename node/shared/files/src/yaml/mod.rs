@@ -1,11 +1,12 @@
 //! YAML as kubectl reads it: `yes` and `on` are true, `010` is 8, `<<` merges a mapping, and a field without a value is left out.
 //!
 //! The type that a value is read into decides what a word means: `no` is false in a field of type `bool`, and the text `no` in a
-//! field of type `String`.
+//! field of type `String`. A value that may not mean what its author expects gets a [`Warning`].
 
 mod decode;
 mod scalar;
 mod tree;
+mod warnings;
 
 use serde::de::DeserializeOwned;
 
@@ -13,6 +14,7 @@ use crate::invisible;
 use crate::mistake::Mistake;
 use scalar::Scalar;
 use tree::{Content, Node};
+pub use warnings::Warning;
 
 /// The documents of a YAML text.
 #[derive(Debug)]
@@ -44,6 +46,11 @@ impl<'t> Documents<'t> {
     /// Iterates over the documents that are not empty.
     pub fn iter(&self) -> impl Iterator<Item = Value<'_>> {
         self.roots.iter().map(|node| Value { text: self.text, node }).filter(|document| !document.node.is_null())
+    }
+
+    /// Returns the warnings about the values that [`Value::read`] has read so far, in the order of the text.
+    pub fn warnings(&self) -> Vec<Warning> {
+        warnings::find(self.text, &self.roots)
     }
 }
 

@@ -177,3 +177,43 @@ fn a_character_that_looks_like_a_space_is_named() {
     }
     assert_eq!(read::<Spec>("image: a\u{a0}b # \u{a0}\n").unwrap().image.unwrap(), "a\u{a0}b");
 }
+
+fn warnings(text: &str) -> Vec<String> {
+    let documents = Documents::parse(text).unwrap();
+    documents.iter().next().unwrap().read::<Spec>().unwrap();
+    documents.warnings().iter().map(|warning| warning.in_file("a.yaml".as_ref())).collect()
+}
+
+#[test]
+fn a_value_that_is_probably_a_mistake_gets_a_warning() {
+    for (text, start) in [
+        ("replicas: 100.000", "a.yaml:1:11: replicas: `100.000` is read as 100, because `.` is the decimal point"),
+        (
+            "paused: no\nweight: 0100",
+            "a.yaml:2:9: weight: `0100` is read as 64, because a leading 0 means octal; for 100,",
+        ),
+        ("replicas: -0_10", "a.yaml:1:11: replicas: `-0_10` is read as -8"),
+        ("paused: no\nreplicas:\n", "a.yaml:2:1: replicas: an empty value is read as not set"),
+        (r#"{"replicas": null}"#, "a.yaml:1:14: replicas: `null` is read as not set"),
+        ("settings:\n  size: # later", "a.yaml:2:3: settings.size: an empty value"),
+        ("settings: {size: 10.000Mi}", "a.yaml:1:18: settings.size: `10.000Mi` as a size is read as 10Mi"),
+        ("zones: [a, '1.000']", "a.yaml:1:13: zones[1]: `1.000` as a size is read as 1,"),
+        ("replicas: &n 010\nweight: *n", "a.yaml:1:14: replicas: `010` is read as 8"),
+    ] {
+        let warnings = warnings(text);
+        assert!(warnings.len() == 1 && warnings[0].starts_with(start), "{text}\n{warnings:?}");
+    }
+}
+
+#[test]
+fn a_value_with_one_meaning_gets_no_warning() {
+    let numbers = ["0", "100", "007", "089", "0o100", "0x10", "100_000", "1e3", "3.0"];
+    let others = [
+        "image: 0100\nshare: 1.000",
+        "zones: [1.5Gi, 1.0001Gi, 1.000.5, v1.000, 1.000-rc, '']",
+        "paused: no\n---\nreplicas: 0100\nimage:",
+    ];
+    for text in numbers.map(|number| format!("replicas: {number}")).into_iter().chain(others.map(str::to_owned)) {
+        assert_eq!(warnings(&text), [""; 0], "{text}");
+    }
+}

@@ -28,6 +28,17 @@ pub(super) struct Node {
     /// For a list or an object in a field, the offset of the field's name.
     pub(super) at: usize,
     pub(super) content: Content,
+    /// Set when the value is read into a type, for the warnings.
+    pub(super) read_as: Cell<Option<ReadAs>>,
+}
+
+/// The meaning that a type has given to a scalar.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ReadAs {
+    Integer(i128),
+    Text,
+    /// Its field was left out.
+    Absent,
 }
 
 #[derive(Debug)]
@@ -46,6 +57,10 @@ pub(super) struct Field {
 }
 
 impl Node {
+    fn new(at: usize, content: Content) -> Self {
+        Self { at, content, read_as: Cell::new(None) }
+    }
+
     pub(super) fn is_null(&self) -> bool {
         matches!(&self.content, Content::Scalar(scalar) if scalar.is_null())
     }
@@ -232,7 +247,7 @@ impl<'de> DeserializeSeed<'de> for NodeSeed<'_, '_> {
 
 impl NodeSeed<'_, '_> {
     fn scalar(&self, at: Option<usize>, scalar: Scalar) -> Node {
-        Node { at: at.unwrap_or_default(), content: Content::Scalar(scalar) }
+        Node::new(at.unwrap_or_default(), Content::Scalar(scalar))
     }
 }
 
@@ -264,7 +279,7 @@ impl<'de> Visitor<'de> for NodeSeed<'_, '_> {
             nodes.extend(items.next_element_seed(NodeSeed { outline, near: None, ..self })?);
         }
         let at = self.near.or(nodes.first().map(|first: &Node| first.at)).unwrap_or_default();
-        Ok(Node { at, content: Content::List(nodes) })
+        Ok(Node::new(at, Content::List(nodes)))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Node, A::Error> {
@@ -283,7 +298,7 @@ impl<'de> Visitor<'de> for NodeSeed<'_, '_> {
             added.map_err(|(at, reason)| self.source.fail(at, reason))?;
         }
         let at = self.near.or(object.fields.first().map(|first| first.at)).unwrap_or_default();
-        Ok(Node { at, content: Content::Object(object.fields) })
+        Ok(Node::new(at, Content::Object(object.fields)))
     }
 }
 

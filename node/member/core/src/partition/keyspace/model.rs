@@ -1,5 +1,6 @@
 //! The data model of a keyspace: keys, revisions and ranges.
 
+use annulus_types::key::after_prefix;
 use bytes::Bytes;
 
 /// The id of a lease. A key without a lease has 0.
@@ -97,6 +98,11 @@ impl KeyRange {
     /// Returns the range of one key.
     pub fn single(key: Bytes) -> Self {
         Self { start: key, end: End::Single }
+    }
+
+    /// Returns the range of the keys that start with these bytes.
+    pub fn with_prefix(prefix: Bytes) -> Self {
+        Self { end: after_prefix(&prefix).map_or(End::Open, End::Before), start: prefix }
     }
 
     /// Whether the key is in the range.

@@ -434,7 +434,17 @@ impl Partition {
 impl Partition {
     /// Returns one page of the usage.
     pub fn measure(&self, state: &dyn State, query: &usage::Query) -> Result<usage::Page, Error> {
-        usage::measure::measure(self.table(state), query)
+        Ok(self.measure_with_largest(state, query)?.0)
+    }
+
+    /// Returns one page of the usage, and the largest of its keys.
+    pub fn measure_with_largest(
+        &self,
+        state: &dyn State,
+        query: &usage::Query,
+    ) -> Result<(usage::Page, Vec<usage::LargeKey>), Error> {
+        let mut largest = usage::Largest::default();
+        Ok((usage::measure::measure(self.table(state), query, &mut largest)?, largest.into_keys()))
     }
 
     /// Serves [`Request::Count`](crate::partition::usage::Request::Count).

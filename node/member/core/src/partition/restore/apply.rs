@@ -101,7 +101,8 @@ fn load_record(context: &mut Context<'_>, keys: &mut KeyEditor<'_>, record: Reco
 
 /// Returns whether keys remain.
 fn remove_some_keys(context: &mut Context<'_>, keys: &mut KeyEditor<'_>) -> Result<bool, Error> {
-    let scan = Scan { prefix: Bytes::new(), after: None, limit: MAX_SCAN_KEYS, values: false, txns: None };
+    let scan =
+        Scan { prefix: Bytes::new(), after: None, limit: MAX_SCAN_KEYS, values: false, sizes: false, txns: None };
     let page = values::scan(context.table(), &scan, None, context.clock_ms(), &mut 0)?;
     for (key, _) in page.items {
         let key = Key::new(key).map_err(|_| context.table().damaged(codec::Error::OutOfRange { what: "key" }))?;

@@ -7,13 +7,14 @@ use bytes::Bytes;
 
 use crate::partition::record::{PLAIN_HEAD_BYTES, end_of_values, value_key};
 use crate::partition::table::{Error, Table};
+use crate::partition::usage::largest::Largest;
 use crate::partition::usage::request::{Amount, Child, MAX_PAGE_KEYS, Page, Query};
 
 /// A page ends when the names of its children have this number of bytes for each key that it may read.
 pub(super) const NAME_BYTES_PER_KEY: usize = 64;
 
-/// Returns one page of the usage.
-pub(crate) fn measure(table: Table<'_>, query: &Query) -> Result<Page, Error> {
+/// Returns one page of the usage, and adds its keys to `largest`.
+pub(crate) fn measure(table: Table<'_>, query: &Query, largest: &mut Largest) -> Result<Page, Error> {
     let (mut page, mut keys_left) = (Page::default(), query.max_keys.clamp(1, MAX_PAGE_KEYS));
     let mut name_bytes_left = keys_left as usize * NAME_BYTES_PER_KEY;
     let mut from = query.from.clone();
@@ -26,7 +27,8 @@ pub(crate) fn measure(table: Table<'_>, query: &Query) -> Result<Page, Error> {
                     return ControlFlow::Break(());
                 }
                 keys_left -= 1;
-                match (child_of(query, key), page.children.last_mut()) {
+                largest.add(key, amount.bytes);
+                match (child_of(key, query.level as usize, query.delimiter), page.children.last_mut()) {
                     (None, _) => page.direct += amount,
                     (Some(name), Some(last)) if last.name == name => {
                         last.amount += amount;
@@ -66,8 +68,8 @@ pub(super) fn sizes(
     })?)
 }
 
-fn child_of<'a>(query: &Query, key: &'a [u8]) -> Option<&'a [u8]> {
-    let level = query.level as usize;
-    let length = key.get(level..)?.iter().position(|byte| *byte == query.delimiter)?;
+/// Returns the start of a key, up to the first delimiter after `level` bytes.
+pub(super) fn child_of(key: &[u8], level: usize, delimiter: u8) -> Option<&[u8]> {
+    let length = key.get(level..)?.iter().position(|byte| *byte == delimiter)?;
     Some(&key[..=level + length])
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  annulus usage ─▶ Survey ─▶ Request::Measure ─▶ one page of sizes      reads the keys, but no large value
+//!  … --keyspace ──▶ KeyspaceSurvey ─▶ pages of a view, without values
 //!  quotas ──────────────────▶ Request::Count ───▶ counters in memory     each write updates them
 //! ```
 //!
@@ -9,10 +10,14 @@
 
 pub mod codec;
 pub(super) mod counters;
+mod keyspace_survey;
+mod largest;
 pub(super) mod measure;
 pub(super) mod request;
 mod survey;
 
+pub use keyspace_survey::KeyspaceSurvey;
+pub use largest::{LargeKey, Largest};
 pub use request::{
     Amount, Child, Counts, Holds, MAX_HOLDS, MAX_PAGE_KEYS, MAX_PREFIX_BYTES, Page, Query, Request, Response,
 };

@@ -6,6 +6,7 @@ use std::ops::{AddAssign, SubAssign};
 use bytes::Bytes;
 
 use crate::partition::txn::{Id, Resource};
+use crate::partition::usage::largest::LargeKey;
 
 /// Maximum number of keys that one request reads. The lane does nothing else in that time.
 pub const MAX_PAGE_KEYS: u32 = 4096;
@@ -30,6 +31,8 @@ pub enum Request {
     Count(Vec<Bytes>),
     /// Returns `Response::Holds` for the oldest open transactions.
     Holds,
+    /// Returns `Response::PageWithLargest`. It needs format level 16.
+    MeasureWithLargest(Query),
 }
 
 /// Selects keys, and groups them like the files of folders.
@@ -53,6 +56,8 @@ pub enum Response {
     Page(Page),
     Counts(Counts),
     Holds(Vec<Holds>),
+    /// A page, and the largest of the keys that it counts.
+    PageWithLargest(Page, Vec<LargeKey>),
 }
 
 /// The holds of an open transaction in one partition.

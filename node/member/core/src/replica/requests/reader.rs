@@ -175,6 +175,10 @@ impl<'a> Reader<'a> {
         };
         Ok(Reply::Usage(match request {
             usage::Request::Measure(query) => usage::Response::Page(partition.measure(state, query)?),
+            usage::Request::MeasureWithLargest(query) => {
+                let (page, largest) = partition.measure_with_largest(state, query)?;
+                usage::Response::PageWithLargest(page, largest)
+            }
             usage::Request::Holds => usage::Response::Holds(
                 partition.open_txns(state, clock_ms, 0, MAX_HOLDS)?.into_iter().map(holds).collect(),
             ),

@@ -260,6 +260,7 @@ impl<'a> Arguments<'a> {
             after: self.option("after").map(bytes).transpose()?,
             limit,
             values: self.option("values") != Some("no"),
+            sizes: false,
             txns: None,
         })
     }

@@ -94,6 +94,7 @@ impl Player {
             after: arguments.option("after").map(bytes),
             limit: arguments.option_number("limit")?.ok_or("the limit is missing")?,
             values: arguments.option("values").is_some(),
+            sizes: false,
             consistency: arguments.option("stale").map_or(Consistency::Linearizable, |_| Consistency::Stale),
             moment: None,
         };
@@ -168,7 +169,7 @@ fn page(arguments: &mut Arguments<'_>) -> Result<Reply> {
 }
 
 fn describe(operation: &Operation) -> String {
-    let (Scan { prefix, after, limit, values, txns }, partitions) = match operation {
+    let (Scan { prefix, after, limit, values, txns, .. }, partitions) = match operation {
         Operation::Scan { scan, .. } => (scan, String::new()),
         Operation::ScanMany { scan, partitions, .. } => (scan, format!(" in {} partitions", partitions.len())),
         Operation::Get { key, .. } => return format!("get {}", key.bytes().escape_ascii()),

@@ -266,7 +266,7 @@ fn with_records(mut keys: Keys, records: Vec<Record>) -> Keys {
 }
 
 fn scan_of(prefix: &'static str, limit: u32, values: bool) -> Scan {
-    Scan { prefix: prefix.into(), after: None, limit, values, txns: None }
+    Scan { prefix: prefix.into(), after: None, limit, values, sizes: false, txns: None }
 }
 
 fn put(value: impl Into<Bytes>) -> Change {

@@ -59,7 +59,8 @@ pub fn command() -> impl Strategy<Value = Command> {
 
 fn read() -> impl Strategy<Value = Read> {
     let scan = (bytes(8), option::of(bytes(8)), 1..=MAX_SCAN_KEYS, any::<bool>());
-    let scan = scan.prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, txns: None });
+    let scan =
+        scan.prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, sizes: false, txns: None });
     let query = || (id(), option::of(id()), bytes(8)).prop_map(|(id, since, from)| RecordsQuery { id, since, from });
     prop_oneof![
         Just(Read::List),

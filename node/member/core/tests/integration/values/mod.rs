@@ -178,7 +178,7 @@ fn consistency() -> impl Strategy<Value = Consistency> {
 fn operation() -> impl Strategy<Value = Operation> {
     let scan = || {
         (bytes(8), option::of(bytes(8)), 1..=MAX_SCAN_KEYS, any::<bool>())
-            .prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, txns: None })
+            .prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, sizes: false, txns: None })
     };
     let query = (any::<[u64; 2]>(), any::<Option<u64>>());
     let query = query.prop_map(|([within_us, pause_us], after_index)| TxnQuery { within_us, after_index, pause_us });

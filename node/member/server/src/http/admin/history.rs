@@ -45,8 +45,9 @@ pub(crate) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Re
     }
 }
 
-fn event_json(event: Event) -> HistoryEvent<'static> {
-    let (reason, message) = match event.reason {
+/// Returns the name of a reason, and a message for users.
+pub(crate) fn describe(reason: Reason) -> (ChangeReason, String) {
+    match reason {
         Reason::Bootstrap => (ChangeReason::Bootstrap, "the store was created".to_owned()),
         Reason::Members(message) => (ChangeReason::Members, message),
         Reason::Drain(member) => (ChangeReason::Drain, format!("draining of {member} was requested")),
@@ -61,7 +62,11 @@ fn event_json(event: Event) -> HistoryEvent<'static> {
             let counts = format!("moves: {started} started, {finished} finished, {cancelled} cancelled");
             (ChangeReason::Moves, if message.is_empty() { counts } else { format!("{counts}; {message}") })
         }
-    };
+    }
+}
+
+fn event_json(event: Event) -> HistoryEvent<'static> {
+    let (reason, message) = describe(event.reason);
     let Event { epoch, first_epoch, fence, .. } = event;
     HistoryEvent { epoch, first_epoch, at: rfc3339(event.at_ms), fence, reason: reason.into(), message }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use annulus_access::Clients;
 use annulus_api::keyspace::{Keyspace, KeyspaceList, KeyspaceSettings};
 use annulus_api::route::Route;
+use annulus_api::timeline::{Event, EventKind};
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
@@ -29,6 +30,7 @@ use crate::http::protocol::json::{from_json, respond, to_json};
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
 use crate::router::Router;
+use crate::runtime::Clock;
 
 const MAX_BODY_BYTES: usize = 4096;
 
@@ -84,7 +86,9 @@ pub(crate) async fn handle<R: Router>(
         let reply = edge.router.submit(partition.group(), Operation::Keyspace(request), time_left(deadline)).await;
         status_of(&name, reply)
     };
-    let status = match submit(request.clone()).await {
+    let status = submit(request.clone()).await;
+    let is_deleted = parts.method == Method::DELETE && status.is_ok();
+    let status = match status {
         Err(problem) if problem.kind() == Kind::KeyspaceNotFound && name == Name::DEFAULT && is_open(edge) => {
             if parts.method == Method::PATCH { submit(create).await } else { Ok((unused_default(), None)) }
         }
@@ -98,6 +102,16 @@ pub(crate) async fn handle<R: Router>(
         result => result,
     };
     let (status, id) = status?;
+    if is_deleted {
+        let (kind, message) =
+            (EventKind::Keyspace.name().to_owned(), format!("the keyspace `{name}` is deleted, with all its keys"));
+        edge.resources.activity.journal.add_event(Event {
+            time_ms: Clock::wall_ms(),
+            kind,
+            members: Vec::new(),
+            message,
+        });
+    }
     Ok(respond(&to_body(&status, id, partition)))
 }
 
@@ -160,7 +174,7 @@ fn invalid(reason: impl std::fmt::Display) -> Problem {
 }
 
 /// Returns the status and the id of a keyspace.
-fn status_of(name: &Name, reply: Reply) -> Result<(Status, Option<u64>), Problem> {
+pub(crate) fn status_of(name: &Name, reply: Reply) -> Result<(Status, Option<u64>), Problem> {
     let problem = |reply| partition_problem(&reply, "keyspace", "list the keyspaces to see the result");
     let Reply::Keyspace(response) = reply else { return Err(problem(reply)) };
     let (kind, reason) = match response.result {

@@ -173,7 +173,10 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
 
 fn requirement(document: &Document) -> Option<Requirement> {
     if document.has_prefixes_or_passwords() {
-        return Some((PASSWORD_LEVEL, "a password, or a rule for a prefix of a keyspace or for all certificates,"));
+        return Some((
+            PASSWORD_LEVEL,
+            "a password, or a rule for a prefix of a keyspace, all keyspaces or all certificates,",
+        ));
     }
     if document.has_limits_or_audit() {
         return Some((INSIGHT_LEVEL, "a limit or an audited prefix"));

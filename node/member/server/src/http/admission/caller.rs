@@ -67,6 +67,12 @@ impl KeyspaceAccess {
         let is_whole = keys.allows(Can::Read, b"") && may_write == keys.allows(Can::Write, b"");
         Self { name, may_write, prefixes: (!is_whole).then(|| Arc::clone(keys)), creates: false }
     }
+
+    /// Returns the rights on its keys.
+    pub(crate) fn keys(&self) -> Arc<Rights> {
+        let can: &[Can] = if self.may_write { &[Can::Read, Can::Write] } else { &[Can::Read] };
+        self.prefixes.clone().unwrap_or_else(|| Rights::of([&Grant::keys("", can)]).into())
+    }
 }
 
 impl Caller {
@@ -120,8 +126,25 @@ impl Caller {
         })
     }
 
+    /// Returns its rights on the keys of every keyspace that a call names.
+    pub(crate) fn all_keyspaces(&self) -> Option<&Arc<Rights>> {
+        self.rights.in_all_keyspaces()
+    }
+
     /// Returns the keyspace that a call has named. It never returns another one.
     pub(crate) fn named_keyspace(&self, rules: &RuleIndex, name: &keyspace::Name) -> Result<KeyspaceAccess, Problem> {
+        let Some(all) = self.all_keyspaces() else { return self.granted_by_name(rules, name) };
+        Ok(match self.granted_by_name(rules, name) {
+            Ok(own) => KeyspaceAccess {
+                creates: own.creates,
+                ..KeyspaceAccess::new(name.clone(), &own.keys().with(all).into())
+            },
+            Err(_) => KeyspaceAccess::new(name.clone(), all),
+        })
+    }
+
+    /// Like [`Self::named_keyspace`], without the rules for all keyspaces.
+    fn granted_by_name(&self, rules: &RuleIndex, name: &keyspace::Name) -> Result<KeyspaceAccess, Problem> {
         let subject = self.subject().unwrap_or_default();
         let own = self.keyspace().ok().filter(|own| own.name == *name);
         let allows = |can| rules.allows_on_request(subject, name.as_str(), can);
@@ -245,7 +268,26 @@ impl Caller {
 
 #[cfg(test)]
 mod tests {
+    use annulus_access::{ALL_KEYSPACES, PrefixRule, Subject};
+
     use super::*;
+
+    #[test]
+    fn the_right_on_all_keyspaces_adds_to_the_rights_in_the_own_one() {
+        let rule = |keyspace, prefix, can| {
+            PrefixRule::new(vec![Subject::user("a")], keyspace, vec![Grant::keys(prefix, &[can])])
+        };
+        let rules =
+            RuleIndex::default().with_prefixes(&[rule(ALL_KEYSPACES, "", Can::Read), rule("shop", "own/", Can::Write)]);
+        let caller = Caller::new("a".to_owned(), rules.rights_of("a"), true, true);
+        let named = |name: &str| caller.named_keyspace(&rules, &name.parse().unwrap()).unwrap();
+        let keys = named("shop").keys();
+        assert!(keys.allows(Can::Read, b"") && keys.allows(Can::Write, b"own/") && !keys.allows(Can::Write, b"other"));
+        assert!(!caller.keyspace().unwrap().keys().allows_any(Can::Read));
+        for other in [named("bank"), named("default")] {
+            assert_eq!((other.may_write, other.prefixes, other.creates), (false, None, false));
+        }
+    }
 
     #[test]
     fn a_rejected_keyspace_names_the_subject_or_the_missing_credentials() {

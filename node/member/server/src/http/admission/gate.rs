@@ -29,6 +29,7 @@ use http::HeaderMap;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 
 use super::caller::Caller;
+use super::last_client::LastClient;
 use crate::http::state::port::Port;
 use crate::router::Router;
 use crate::security::InEffect;
@@ -47,6 +48,7 @@ pub(crate) struct Gate {
     port: Port,
     transport: Transport,
     last: RefCell<Option<Identified>>,
+    pub(super) last_client: LastClient,
     opened: Instant,
     connection: OnceCell<Weak<Connection>>,
     /// Whether the next response is the last one, because the client needs another store.
@@ -93,6 +95,7 @@ impl Gate {
             port,
             transport,
             last: RefCell::default(),
+            last_client: LastClient::default(),
             opened: Instant::now(),
             connection: OnceCell::new(),
             must_reconnect: Cell::new(false),
@@ -103,6 +106,10 @@ impl Gate {
     /// Records the connection, for the streams that outlive their handlers.
     pub(crate) fn attach(&self, connection: &Arc<Connection>) {
         self.connection.get_or_init(|| Arc::downgrade(connection));
+    }
+
+    pub(crate) fn connection(&self) -> Weak<Connection> {
+        self.connection.get().cloned().unwrap_or_default()
     }
 
     /// Asks the client to connect again, because its address may lead to the primary by now. Open requests continue.

@@ -21,7 +21,10 @@
 pub(super) mod audited;
 pub(super) mod caller;
 pub(super) mod gate;
+mod last_client;
+pub(super) mod meter;
 pub(super) mod quota;
+pub(super) mod revocation;
 pub(super) mod target;
 pub(super) mod visit;
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use annulus_access::Quota;
+use annulus_access::{Can, Quota};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::txn::{Action, Check};
 use annulus_core::partition::usage::Amount;
@@ -15,6 +15,7 @@ use annulus_core::partition::{Change, Consistency, Fence, Key, Write};
 use annulus_core::txn::Transaction;
 use annulus_http::{Kind, Problem};
 use annulus_types::lock::Name;
+use annulus_types::quantity::readable;
 use bytes::Bytes;
 use futures_util::stream::iter;
 use futures_util::{StreamExt, TryStreamExt};
@@ -141,7 +142,8 @@ async fn admit<R: Router>(
         return Ok(None);
     }
     let reads = iter(planned).map(|planned| planned.read(edge, deadline));
-    let growths = growths(quotas, &reads.buffered(CONCURRENCY).try_collect::<Vec<_>>().await?);
+    let planned: Vec<_> = reads.buffered(CONCURRENCY).try_collect().await?;
+    let growths = growths(quotas, &planned);
     // The write itself needs time too.
     let until = Instant::now() + MAX_WAIT.min(time_left(deadline) * 3 / 5);
     loop {
@@ -149,7 +151,10 @@ async fn admit<R: Router>(
         match reserved {
             Ok(()) => return Ok(None),
             Err(exceeded) if exceeded.is_certain || Instant::now() >= until => {
-                let rejection = Rejection { limit: exceeded.limit, problem: problem(visit, &exceeded) };
+                // The use of a wider prefix includes keys that the caller may not read.
+                let may_see = visit.caller().may(Can::Read, exceeded.quota.keys.as_bytes());
+                let problem = problem(&exceeded, written(exceeded.quota, &planned), may_see);
+                let rejection = Rejection { limit: exceeded.limit, problem };
                 let Some(fence) = retry_fence else { return Err(rejection.report(visit)) };
                 let lock = Name::new(Bytes::from_static(b"quota")).expect("a valid name");
                 *fence = Some(Fence { lock, token: 0, is_held: false });
@@ -222,33 +227,107 @@ fn growths<'a>(quotas: &'a [Quota], planned: &[Planned<'_>]) -> Vec<(&'a Quota, 
     sums.into_iter().map(|(quota, [then, otherwise])| (quota, growth(then).at_least(growth(otherwise)))).collect()
 }
 
-fn problem(visit: &Visit<'_>, Exceeded { quota, limit, max, used, is_certain }: &Exceeded<'_>) -> Problem {
-    let (prefix, unit) = (&quota.keys, limit.name());
-    let size = format!("{max} {}", if *max == 1 { unit.trim_end_matches('s') } else { unit });
+/// Returns the amount that the larger branch writes under the prefix of a quota, including what it replaces.
+fn written(quota: &Quota, planned: &[Planned<'_>]) -> Amount {
+    let branch = |is_otherwise: bool| {
+        let changes = planned.iter().filter(|change| change.is_otherwise == is_otherwise);
+        let changes = changes.filter(|change| change.key.bytes().starts_with(quota.keys.as_bytes()));
+        changes.map(Planned::new_amount).sum::<Amount>()
+    };
+    branch(false).at_least(branch(true))
+}
+
+/// Without `may_see`, the problem contains nothing from which the caller could compute the use of the prefix.
+fn problem(exceeded: &Exceeded<'_>, written: Amount, may_see: bool) -> Problem {
+    let Exceeded { quota, limit, max, used, growth, is_certain } = *exceeded;
+    let text = |amount: u64| match limit {
+        Limit::Bytes => readable(amount),
+        _ if amount == 1 => "1 key".to_owned(),
+        _ => format!("{amount} keys"),
+    };
+    let found = if limit == Limit::Bytes { written.bytes } else { written.keys };
+    let (prefix, write, size) = (&quota.keys, text(found), text(max));
     let owner = if prefix.is_empty() {
         "the whole store".to_owned()
     } else {
         format!("the prefix `{}`", prefix.escape_debug())
     };
-    // The use of a wider prefix includes keys that the caller may not read.
-    let may_see = visit.caller().may(annulus_access::Can::Read, prefix.as_bytes());
     let has = if may_see {
-        format!(", and has {used}")
+        format!("and has {}", text(used))
     } else {
-        ", which includes keys that the subject may not read".to_owned()
+        "which includes keys that the subject may not read".to_owned()
     };
-    let problem = if *is_certain {
+    let remedy = if max == 0 {
+        "raise the quota".to_owned()
+    } else if found > max {
+        "the write alone exceeds the quota, so write less, or raise the quota".to_owned()
+    } else if may_see {
+        format!("delete at least {}, or raise the quota", text(used.saturating_add(growth).saturating_sub(max)))
+    } else {
+        "delete keys, or raise the quota".to_owned()
+    };
+    let problem = if is_certain {
         let detail = format!(
-            "the write does not fit: {owner} has a quota of {size}{has}; delete keys, or raise the quota; \
-             nothing was changed"
+            "the write of {write} does not fit: {owner} has a quota of {size}, {has}; {remedy}; nothing was changed"
         );
         Problem::new(Kind::QuotaExceeded, detail)
     } else {
         let detail = format!(
-            "recent writes may have used up the quota of {size} of {owner}; retry when they are counted; \
-             nothing was changed"
+            "the write of {write} may not fit: recent writes may have used up the quota of {size} of {owner}; retry when \
+             they are counted; nothing was changed"
         );
         Problem::temporary(Kind::RateLimited, detail)
     };
-    problem.with("prefix", prefix.as_str()).with("resource", unit).with("limit", *max)
+    problem.with("prefix", prefix.as_str()).with("resource", limit.name()).with("limit", max).with("found", found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn detail(limit: Limit, [max, used, growth, found]: [u64; 4], may_see: bool) -> String {
+        let exceeded = Exceeded { quota: &Quota::new("a/", None, None), limit, max, used, growth, is_certain: true };
+        problem(&exceeded, Amount { keys: found, bytes: found }, may_see).detail().to_owned()
+    }
+
+    #[test]
+    fn an_error_names_the_size_of_the_write() {
+        assert_eq!(
+            detail(Limit::Bytes, [10_240, 31, 20_000, 20_000], true),
+            "the write of 19.5 KiB (20000 bytes) does not fit: the prefix `a/` has a quota of 10 KiB, and has 31 bytes; the \
+             write alone exceeds the quota, so write less, or raise the quota; nothing was changed"
+        );
+    }
+
+    #[test]
+    fn deleting_is_advised_only_if_it_can_help() {
+        for (limit, amounts, remedy) in [
+            (Limit::Bytes, [1000, 900, 150, 150], "has 900 bytes; delete at least 50 bytes, or"),
+            (Limit::Bytes, [1000, 1, 1000, 1000], "delete at least 1 byte, or"),
+            // The write replaces a large value, so it adds less than the quota.
+            (Limit::Bytes, [1000, 800, 400, 1200], "the write alone exceeds"),
+            (Limit::Keys, [10, 12, 1, 1], "has 12 keys; delete at least 3 keys, or"),
+            (Limit::Keys, [3, 0, 5, 5], "the write alone exceeds"),
+            (Limit::Keys, [0, 0, 1, 1], "has 0 keys; raise the quota;"),
+        ] {
+            let detail = detail(limit, amounts, true);
+            assert!(detail.contains(remedy), "{detail}");
+        }
+    }
+
+    #[test]
+    fn the_use_of_a_prefix_that_the_caller_may_not_read_is_hidden() {
+        let [first, second] = [[1000, 900, 150, 200], [1000, 950, 200, 200]].map(|it| detail(Limit::Bytes, it, false));
+        assert_eq!(first, second);
+    }
+
+    #[test]
+    fn a_transaction_counts_with_its_larger_branch_under_the_prefix() {
+        let keys = ["a/1", "a/2", "b/1"].map(|key| Key::new(Bytes::from(key)).unwrap());
+        let put = |key: usize, is_otherwise, value_bytes| {
+            Planned::new(&keys[key], is_otherwise, Effect::Put { value_bytes, expires: Some(false) })
+        };
+        let planned = [put(0, false, 10), put(1, false, 10), put(2, false, 500), put(0, true, 97)];
+        assert_eq!(written(&Quota::new("a/", None, None), &planned), Amount { keys: 2, bytes: 100 });
+    }
 }

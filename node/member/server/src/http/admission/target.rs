@@ -57,11 +57,11 @@ impl Target {
     pub(super) fn is_load(self) -> bool {
         use annulus_etcd::Method::{Health, HealthWatch, Other, Probe, Version};
         match self {
-            Self::Route(Route::Ring | Route::Top | Route::Usage | Route::Slow | Route::Audit | Route::Overview) => {
-                false
-            }
-            // Each of its items is a visit.
-            Self::Route(Route::Batch) => false,
+            // It reads as many keys as a listing.
+            Self::Route(Route::KeyspaceKeys) => true,
+            Self::Route(route) if route.declaration().ports.contains(&Port::Admin.into()) => false,
+            // Each item of a batch is a visit.
+            Self::Route(Route::Ring | Route::Batch) => false,
             Self::Route(route) => route.is_v1(),
             Self::Etcd(method) => !matches!(method, Health | HealthWatch | Probe | Version | Other),
         }

@@ -1,8 +1,8 @@
 //! One request of a client, from its head to its response. Handlers describe it here, and the member's records get it at its end.
 //!
-//! A request that is neither a sample nor slow needs no allocation and no lock here.
+//! A request that is not a sample, not large and not slow needs no allocation and no lock here.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,13 +13,18 @@ use annulus_api::route::Route;
 use annulus_http::{Kind, Problem};
 use annulus_types::keyspace;
 use bytes::Bytes;
-use http::Method;
 use http::header::USER_AGENT;
 use http::request::Parts;
+use http::{HeaderValue, Method};
 
 use super::caller::Caller;
+use super::gate::Gate;
+use super::last_client::LastClient;
+use super::meter::Meter;
 use super::target::Target;
-use crate::activity::top::{List, Load, Name, truncated};
+pub(crate) use crate::activity::sample::Access;
+use crate::activity::sample::{Origin, Sample, Work};
+use crate::activity::top::{List, truncated};
 use crate::activity::{now_as_text, slow};
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
@@ -31,19 +36,6 @@ use crate::router::timing;
 use crate::security::InEffect;
 use crate::security::audit::Event;
 
-/// Number of levels of a key that count as prefixes.
-const PREFIX_LEVELS: usize = 3;
-/// Maximum number of names that one request counts. A transaction of the etcd API can have thousands of keys.
-const MAX_NAMES: usize = 256;
-const MAX_AGENT_BYTES: usize = 64;
-
-/// The effect of a request on a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
-    Read,
-    Write,
-}
-
 /// A request. It is recorded when it is dropped, so also if its client disconnects.
 pub(crate) struct Visit<'a> {
     pub(crate) resources: &'a Resources,
@@ -54,14 +46,13 @@ pub(crate) struct Visit<'a> {
     pub(super) method: &'a Method,
     port: Port,
     pub(super) source: Option<SocketAddr>,
+    last_client: &'a LastClient,
     /// The sender, and the policy by which it was identified.
     identity: OnceCell<(Rc<Caller>, Arc<InEffect>)>,
     keyspace: OnceCell<keyspace::Name>,
     /// The first key of the body.
     first_key: OnceCell<Bytes>,
-    /// Number of requests that this one represents in `top`. Usually it is 0.
-    weight: u32,
-    names: RefCell<Vec<(List, Name, Load)>>,
+    sample: RefCell<Sample>,
     /// Whether the client has chosen how long the request waits.
     waits: Cell<bool>,
     /// The status, and the time until the response.
@@ -73,13 +64,30 @@ pub(crate) struct Sender {
     parts: Parts,
     source: Option<SocketAddr>,
     identity: (Rc<Caller>, Arc<InEffect>),
+    last_client: LastClient,
 }
 
 impl<'a> Visit<'a> {
-    pub(crate) fn new<R>(edge: &'a Edge<R>, target: Target, parts: &'a Parts, source: Option<SocketAddr>) -> Self {
+    pub(crate) fn new<R>(
+        edge: &'a Edge<R>,
+        gate: &'a Gate,
+        target: Target,
+        parts: &'a Parts,
+        source: Option<SocketAddr>,
+    ) -> Self {
+        Self::start(edge, &gate.last_client, target, parts, source)
+    }
+
+    fn start<R>(
+        edge: &'a Edge<R>,
+        last_client: &'a LastClient,
+        target: Target,
+        parts: &'a Parts,
+        source: Option<SocketAddr>,
+    ) -> Self {
         let started = Instant::now();
         let weight = if target.is_load() { edge.sampler.weight(started) } else { 0 };
-        let (identity, keyspace, first_key, names, response) = Default::default();
+        let (identity, keyspace, first_key, response) = Default::default();
         let (resources, waits) = (&*edge.resources, Cell::new(target.waits()));
         Self {
             resources,
@@ -89,11 +97,11 @@ impl<'a> Visit<'a> {
             method: &parts.method,
             port: edge.port,
             source,
+            last_client,
             identity,
             keyspace,
             first_key,
-            weight,
-            names,
+            sample: RefCell::new(Sample::of_request(weight)),
             waits,
             response,
         }
@@ -101,7 +109,7 @@ impl<'a> Visit<'a> {
 
     /// Starts the visit of an item of a batch. It counts as a request for one key.
     pub(crate) fn of_item<R>(edge: &'a Edge<R>, sender: &'a Sender, method: &'a Method) -> Self {
-        let mut visit = Self::new(edge, Target::Route(Route::Key), &sender.parts, sender.source);
+        let mut visit = Self::start(edge, &sender.last_client, Target::Route(Route::Key), &sender.parts, sender.source);
         (visit.method, visit.identity) = (method, sender.identity.clone().into());
         visit
     }
@@ -109,7 +117,7 @@ impl<'a> Visit<'a> {
     /// Returns the parts of an admitted request that its items need.
     pub(crate) fn sender(&self) -> Sender {
         let identity = self.identity.get().expect("the request was admitted").clone();
-        Sender { parts: self.parts.clone(), source: self.source, identity }
+        Sender { parts: self.parts.clone(), source: self.source, identity, last_client: LastClient::default() }
     }
 
     /// Sets the sender, and the policy by which it was identified.
@@ -145,17 +153,16 @@ impl<'a> Visit<'a> {
     }
 
     pub(crate) fn client(&self) -> Client {
-        let agent =
-            self.parts.headers.get(USER_AGENT).map(|agent| &agent.as_bytes()[..agent.len().min(MAX_AGENT_BYTES)]);
-        Client {
-            subject: self.identity.get().and_then(|(caller, _)| caller.subject()).map(str::to_owned),
-            address: self.source.map(|source| source.ip().to_canonical().to_string()),
-            agent: agent.map(|agent| String::from_utf8_lossy(agent).into_owned()),
-        }
+        Client::clone(&self.shared_client())
+    }
+
+    fn shared_client(&self) -> Arc<Client> {
+        let subject = self.identity.get().and_then(|(caller, _)| caller.subject());
+        self.last_client.get(subject, self.source, self.parts.headers.get(USER_AGENT).map(HeaderValue::as_bytes))
     }
 
     /// Sets the keyspace of all further names.
-    pub(super) fn set_keyspace(&self, name: &keyspace::Name) {
+    pub(crate) fn set_keyspace(&self, name: &keyspace::Name) {
         self.keyspace.get_or_init(|| name.clone());
     }
 
@@ -173,46 +180,50 @@ impl<'a> Visit<'a> {
         self.waits.set(true);
     }
 
-    /// Whether the methods that count names have any effect.
+    /// Returns the first key of the body, or else the name in the path.
+    pub(crate) fn name(&self) -> Option<Bytes> {
+        self.first_key.get().cloned().or_else(|| match self.target {
+            Target::Route(route @ (Route::Key | Route::Lock | Route::LockRenew))
+                if self.parts.method == self.method =>
+            {
+                query::percent_decoded(route.parameter(self.parts.uri.path())).ok()
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the counts for `top`. Don't keep them across an await.
+    pub(crate) fn sample(&self) -> RefMut<'_, Sample> {
+        self.sample.borrow_mut()
+    }
+
+    /// Whether the request is counted so far. Large work changes that.
     pub(crate) fn is_sample(&self) -> bool {
-        self.weight > 0
+        self.sample.borrow().is_counted()
     }
 
     /// Counts a key and its prefixes. `bytes` is the size of its value.
     pub(crate) fn count_key(&self, key: &[u8], access: Access, bytes: usize) {
-        if self.is_sample() {
-            self.count(List::Keys, key, access, bytes);
-            self.count_levels(key, access, bytes);
-        }
+        self.sample().count_key(self.keyspace(), key, access, Work::of_key(bytes));
     }
 
     /// Counts the prefix of a listing, and its own prefixes.
-    pub(crate) fn count_prefix(&self, prefix: &[u8], access: Access) {
-        if self.is_sample() {
-            self.count(List::Prefixes, prefix, access, 0);
-            self.count_levels(&prefix[..prefix.len().saturating_sub(1)], access, 0);
-        }
+    pub(crate) fn count_prefix(&self, prefix: &[u8], access: Access, work: Work) {
+        self.sample().count_prefix(self.keyspace(), prefix, access, work);
     }
 
     /// Counts a name in one list. A request counts once for each name.
     pub(crate) fn count(&self, list: List, name: &[u8], access: Access, bytes: usize) {
-        let is_full = self.names.borrow().len() >= if list == List::Conflicts { 2 * MAX_NAMES } else { MAX_NAMES };
-        if !self.is_sample() || is_full {
-            return;
-        }
-        let (name, mut names) = (Name::new(self.keyspace(), name), self.names.borrow_mut());
-        let at = names.iter().position(|known| known.0 == list && known.1 == name).unwrap_or_else(|| {
-            names.push((list, name, Load { requests: 1.0, ..Load::default() }));
-            names.len() - 1
-        });
-        let load = &mut names[at].2;
-        load.writes = load.writes.max(f64::from(access == Access::Write));
-        load.bytes += bytes as f64;
+        self.sample().count_name(list, self.keyspace(), name, access, Work { keys: 0, bytes });
     }
 
-    fn count_levels(&self, key: &[u8], access: Access, bytes: usize) {
-        let ends = key.iter().enumerate().filter(|(at, byte)| **byte == b'/' && *at > 0);
-        ends.take(PREFIX_LEVELS).for_each(|(end, _)| self.count(List::Prefixes, &key[..=end], access, bytes));
+    /// Returns the meter for the work that continues after the handler.
+    pub(crate) fn meter(&self, resources: &Arc<Resources>) -> Meter {
+        Meter { resources: Arc::clone(resources), origin: self.origin() }
+    }
+
+    fn origin(&self) -> Origin {
+        Origin { client: self.shared_client(), keyspace: self.keyspace().map(str::to_owned) }
     }
 
     /// Sets the status of the response, and counts the request in the metrics.
@@ -227,37 +238,25 @@ impl<'a> Visit<'a> {
     }
 
     fn record_sample(&self) {
-        let (mut names, client) = (self.names.take(), self.client());
-        let is_write = match names.is_empty() {
-            true => self.target.class(self.method) != Class::Read,
-            false => names.iter().any(|(_, _, load)| load.writes > 0.0),
-        };
-        let bytes = names.iter().filter(|(list, ..)| *list == List::Keys).map(|(_, _, load)| load.bytes).sum();
-        let load = Load { requests: 1.0, writes: f64::from(is_write), bytes };
-        let anonymous = || Vec::from_iter(client.address.iter().chain(&client.agent).map(String::as_str)).join(" ");
-        let subject = client.subject.clone().unwrap_or_else(anonymous);
-        names.push((List::Subjects, Name::new(None, subject.as_bytes()), load));
-        names.extend(self.keyspace.get().map(|name| (List::Keyspaces, Name::new(None, name.bytes()), load)));
-        self.resources.activity.top.count(self.started, self.weight, client, names);
+        let sample = self.sample.take();
+        let is_write = sample.writes().unwrap_or_else(|| self.target.class(self.method) != Class::Read);
+        sample.record(&self.resources.activity.top, self.started, &self.origin(), is_write);
     }
 
     fn describe(&self, status: Option<u16>, took: Duration) -> SlowRequest {
-        let (operation, in_path) = match self.target {
+        let operation = match self.target {
             Target::Route(route) => {
-                let is_item = self.parts.method != self.method;
-                let has_name = matches!(route, Route::Key | Route::Lock | Route::LockRenew) && !is_item;
-                let name = has_name.then(|| query::percent_decoded(route.parameter(self.parts.uri.path())).ok());
                 let method = route.operation(self.method).map_or("", |operation| operation.method);
-                (format!("{method} {}", route.path()), name.flatten())
+                format!("{method} {}", route.path())
             }
-            Target::Etcd(method) => (method.name().to_owned(), None),
+            Target::Etcd(method) => method.name().to_owned(),
         };
         let traceparent = self.parts.headers.get("traceparent").and_then(|value| value.to_str().ok());
         SlowRequest {
             time: now_as_text(),
             member: self.resources.activity.member.clone(),
             operation,
-            name: self.first_key.get().or(in_path.as_ref()).map(|name| Named::new(truncated(name))).unwrap_or_default(),
+            name: self.name().map(|name| Named::new(truncated(&name))).unwrap_or_default(),
             is_lock: matches!(self.target, Target::Route(Route::Lock | Route::LockRenew)),
             keyspace: self.keyspace().map(str::to_owned),
             client: Some(self.client()),

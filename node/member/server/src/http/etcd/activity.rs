@@ -1,16 +1,19 @@
-//! Describes the keys of an etcd transaction for `top` and the audit log.
+//! Describes the keys of etcd transactions and watches for `top` and the audit log.
 //!
 //! The ranges, puts and deletes of a transaction are numbered depth first, with `then` before `else`.
 
 use std::collections::BTreeSet;
 
 use annulus_api::activity::AuditAction;
-use annulus_core::partition::keyspace::{Action, End, Failure, KeyRange, Output, Txn};
-use annulus_etcd::{Code, Status};
+use annulus_core::keyspace_watch::{Pass, Response};
+use annulus_core::partition::keyspace::{Action, End, Event, Failure, Item, KeyRange, Output, Txn};
+use annulus_etcd::{Code, OperationWork, Results, Status};
 use bytes::Bytes;
 
+use crate::activity::sample::{Sample, Work};
 use crate::activity::top::List;
 use crate::http::admission::audited::Audited;
+use crate::http::admission::meter::Meter;
 use crate::http::admission::visit::{Access, Visit};
 
 /// A transaction that has no outcome yet.
@@ -25,7 +28,7 @@ impl<'a> Running<'a> {
     /// Counts the keys, and starts the audit.
     pub(super) fn start(visit: &'a Visit<'a>, txn: &Txn) -> Self {
         let mut audited = Audited::new(visit);
-        if visit.is_sample() {
+        if visit.sample().announce(Work { keys: 0, bytes: txn.bytes() }) {
             txn.comparisons.iter().for_each(|comparison| count(visit, &comparison.range, Access::Read));
         }
         each_action(txn, &mut 0, &mut |number, action| match action {
@@ -69,9 +72,41 @@ impl<'a> Running<'a> {
     }
 }
 
-fn may_have_written(status: &Status) -> bool {
+pub(super) fn may_have_written(status: &Status) -> bool {
     *status != Status::NO_LEADER
         && !matches!(status.code, Code::PermissionDenied | Code::ResourceExhausted | Code::InvalidArgument)
+}
+
+/// Counts the keys and bytes of the operations that ran. [`count_page`] counts those that need further pages.
+pub(super) fn count_results(visit: &Visit<'_>, results: &Results) {
+    let mut sample = visit.sample();
+    if !results.is_complete() {
+        sample.set_large();
+    }
+    let work = |it: OperationWork<'_>| Work { keys: it.keys, bytes: it.bytes };
+    if sample.announce(results.work().map(work).sum()) {
+        for operation in results.work() {
+            let access = if operation.is_write { Access::Write } else { Access::Read };
+            count_work(&mut sample, visit.keyspace(), operation.range, access, work(operation));
+        }
+    }
+}
+
+/// Counts a further page of a range, or a page of a snapshot.
+pub(super) fn count_page(meter: &Meter, range: &KeyRange, work: Work) {
+    meter.count(work, |sample, keyspace| count_work(sample, keyspace, range, Access::Read, work));
+}
+
+/// Counts the events that a watch sends.
+pub(super) fn count_events(meter: &Meter, response: &Response) {
+    let (Response::Events { events, .. } | Response::Part { events, pass: Pass::Send { .. }, .. }) = response else {
+        return;
+    };
+    let bytes = |item: &Item| item.key.len() + item.value.len();
+    let work = |event: &Event| Work::of_key(bytes(&event.item) + event.previous.as_ref().map_or(0, bytes));
+    meter.count(events.iter().map(work).sum(), |sample, keyspace| {
+        events.iter().for_each(|event| sample.count_key(keyspace, &event.item.key, Access::Read, work(event)));
+    });
 }
 
 fn count(visit: &Visit<'_>, range: &KeyRange, access: Access) {
@@ -79,15 +114,26 @@ fn count(visit: &Visit<'_>, range: &KeyRange, access: Access) {
     match &range.end {
         _ if !visit.is_sample() => {}
         End::Single => visit.count_key(&range.start, access, 0),
-        End::Open => visit.count_prefix(b"", access),
-        End::Before(end) => {
-            // The end of a prefix differs from the prefix in its last byte.
-            let common = range.start.iter().zip(end).take_while(|(start, end)| start == end).count();
-            let is_prefix = end.len() == common + 1
-                && range.start.get(common).is_some_and(|last| last.checked_add(1) == Some(end[common]));
-            visit.count_prefix(&range.start[..common + usize::from(is_prefix)], access);
-        }
+        _ => visit.count_prefix(prefix_of(range), access, Work::default()),
     }
+}
+
+fn count_work(sample: &mut Sample, keyspace: Option<&str>, range: &KeyRange, access: Access, work: Work) {
+    match range.end {
+        // The start of the request has counted the visit of a single key.
+        End::Single => sample.count_key(keyspace, &range.start, access, Work { keys: 0, ..work }),
+        _ => sample.count_prefix(keyspace, prefix_of(range), access, work),
+    }
+}
+
+/// Returns a prefix that all keys of a range have.
+fn prefix_of(KeyRange { start, end }: &KeyRange) -> &[u8] {
+    let End::Before(end) = end else { return b"" };
+    // The end of a prefix differs from the prefix in its last byte.
+    let common = start.iter().zip(end).take_while(|(start, end)| start == end).count();
+    let is_prefix =
+        end.len() == common + 1 && start.get(common).is_some_and(|last| last.checked_add(1) == Some(end[common]));
+    &start[..common + usize::from(is_prefix)]
 }
 
 fn each_action(txn: &Txn, next: &mut usize, visit: &mut dyn FnMut(usize, &Action)) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_access::{Can, Rights};
+use annulus_api::activity::Client;
 use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
@@ -26,8 +27,11 @@ use twox_hash::XxHash3_64;
 
 use super::credentials::Credentials;
 use super::{errors, prefixes};
+use crate::activity::leases::Use;
+use crate::activity::watches::Owner;
 use crate::http::admission::caller::KeyspaceAccess;
 use crate::http::admission::gate::Gate;
+use crate::http::admission::meter::Meter;
 use crate::http::protocol::deadline::time_left;
 use crate::http::state::edge::Edge;
 use crate::http::state::returned_revisions::State;
@@ -53,6 +57,8 @@ pub(super) struct Call<R> {
     pub(super) name: Name,
     pub(super) group: GroupId,
     pub(super) format: Format,
+    /// Set for all calls except those of keys.
+    client: Option<Arc<Client>>,
     credentials: Credentials,
     may_write: bool,
     /// Set if the rights differ between keys.
@@ -62,6 +68,8 @@ pub(super) struct Call<R> {
     deadline: Option<Instant>,
     /// Hash of the store's id and the keyspace's name.
     identity: u64,
+    /// Set for a watch and for a snapshot.
+    pub(super) meter: Option<Rc<Meter>>,
 }
 
 /// A part of the limit on the long calls of a connection.
@@ -91,7 +99,15 @@ impl Drop for Place {
 impl<R> Clone for Call<R> {
     fn clone(&self) -> Self {
         let (credentials, prefixes) = (self.credentials.clone(), self.prefixes.clone());
-        Self { edge: Rc::clone(&self.edge), name: self.name.clone(), credentials, prefixes, ..*self }
+        Self {
+            edge: Rc::clone(&self.edge),
+            name: self.name.clone(),
+            credentials,
+            prefixes,
+            meter: self.meter.clone(),
+            client: self.client.clone(),
+            ..*self
+        }
     }
 }
 
@@ -118,15 +134,34 @@ impl<R: Router> Call<R> {
             identity: identity(map.cluster, &name),
             name,
             format,
+            client: None,
             credentials,
             may_write,
             prefixes,
             creates,
             requires_leader: has_leader.is_some_and(|value| value == "true"),
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+            meter: None,
         };
         call.check_leader().await?;
         Ok(call)
+    }
+
+    /// Names the client, for the lists of watches and leases.
+    pub(super) fn with_client(self, client: Client) -> Self {
+        Self { client: Some(Arc::new(client)), ..self }
+    }
+
+    /// Describes the sender of a stream.
+    pub(super) fn owner(&self) -> Owner {
+        let (client, keyspace) = (self.client.clone().unwrap_or_default(), Some(self.name.clone()));
+        Owner { client, keyspace, connection: self.credentials.gate.connection() }
+    }
+
+    /// Records that the client has used leases. `header` is from the response.
+    pub(super) fn note_leases(&self, header: &Header, uses: impl IntoIterator<Item = (LeaseId, Use)>) {
+        let client = self.client.clone().unwrap_or_default();
+        self.edge.resources.lease_clients.note(&self.name, header.id, &client, uses);
     }
 
     /// Returns the same call without the client's deadline.

@@ -6,7 +6,7 @@ use annulus_etcd::messages::{CompactionRequest, HeaderResponse, ResponseHeader, 
 use annulus_etcd::{Format, Method, Plan, Results, Shape, Status};
 use annulus_http::{Exchange, Response};
 
-use super::activity::Running;
+use super::activity::{Running, count_results};
 use super::call::Call;
 use super::reader::{Reader, wait_for_permit};
 use super::requests::Requests;
@@ -42,10 +42,12 @@ pub(super) async fn handle<R: Router>(
         return call.respond(&HeaderResponse { header });
     }
     let (results, mut reader) = results(call, consistency, shape, outcome)?;
+    count_results(visit, &results);
     if results.is_complete() {
         return Ok(reader.respond(results.into_bytes(call.format, header)));
     }
     exchange.end_turn();
+    reader.set_meter(visit.meter(&call.edge.resources));
     reader.permit = if is_write || permit.is_some() { permit } else { wait_for_permit(call, true).await? };
     Box::pin(respond_with_pages(results, reader, call.format, header)).await.map_err(|status| late(is_write, status))
 }

@@ -1,7 +1,7 @@
 //! The Lease service. An unknown lease is an error only for a revoke.
 
 use annulus_core::partition::Consistency::Linearizable;
-use annulus_core::partition::keyspace::{Command, Failure, KeyRange, Output, Read, Request};
+use annulus_core::partition::keyspace::{Command, Failure, Header, KeyRange, LeaseId, Output, Read, Request};
 use annulus_etcd::Status;
 use annulus_etcd::messages::{
     HeaderResponse, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
@@ -11,9 +11,13 @@ use bytes::Bytes;
 use futures_util::future::{join_all, poll_immediate};
 use rand::Rng;
 
+use super::activity::may_have_written;
 use super::call::Call;
 use super::requests::Requests;
 use super::responses;
+use crate::activity::leases::Use;
+use crate::http::admission::revocation;
+use crate::http::admission::visit::Visit;
 use crate::router::Router;
 
 /// Limits of a TTL in seconds, as in etcd with its default timeouts. A shorter TTL is raised.
@@ -28,8 +32,15 @@ pub(super) async fn grant<R: Router>(call: &Call<R>, request: LeaseGrantRequest)
         return Err(Status::TTL_TOO_LARGE);
     }
     let id = if request.id == 0 { random_id() } else { request.id };
-    let (header, _) = call.write(Command::Grant { lease: id, ttl_ms: ttl.cast_unsigned() * 1000 }).await?;
+    let header = create(call, id, ttl.cast_unsigned() * 1000).await?;
     call.respond(&LeaseResponse { header: call.header(&header), id, ttl, ..LeaseResponse::default() })
+}
+
+/// Grants a lease, and records its client.
+pub(super) async fn create<R: Router>(call: &Call<R>, lease: LeaseId, ttl_ms: u64) -> Result<Header, Status> {
+    let (header, _) = call.write(Command::Grant { lease, ttl_ms }).await?;
+    call.note_leases(&header, [(lease, Use::Grant { ttl_ms })]);
+    Ok(header)
 }
 
 /// Returns a positive id for a new lease.
@@ -37,8 +48,16 @@ pub(super) fn random_id() -> i64 {
     (rand::rng().next_u64() >> 1).max(1).cast_signed()
 }
 
-pub(super) async fn revoke<R: Router>(call: &Call<R>, lease: Lease) -> Result<Response, Status> {
-    let (header, _) = call.write(Command::Revoke(lease.id)).await?;
+pub(super) async fn revoke<R: Router>(call: &Call<R>, visit: &Visit<'_>, lease: Lease) -> Result<Response, Status> {
+    let read = async |read| call.submit(Request::Read(call.name.clone(), read, Linearizable)).await;
+    let audited = revocation::audit(visit, lease.id, read).await?;
+    let result = call.write(Command::Revoke(lease.id)).await;
+    match &result {
+        Err(status) if *status != Status::LEASE_NOT_FOUND && may_have_written(status) => drop(audited),
+        result => audited.applied(|_| result.is_ok()),
+    }
+    let (header, _) = result?;
+    call.note_leases(&header, [(lease.id, Use::Revoke)]);
     call.respond(&HeaderResponse { header: call.header(&header) })
 }
 
@@ -94,6 +113,8 @@ async fn renew_together<R: Router>(call: &Call<R>, ids: &[i64]) -> Result<Vec<u8
     let (header, Output::KeptAlive(ttls_ms)) = call.write(Command::KeepAlive(ids.to_vec())).await? else {
         return Err(Status::UNEXPECTED_OUTPUT);
     };
+    let renewed = ids.iter().zip(&ttls_ms).filter(|(_, ttl_ms)| **ttl_ms > 0);
+    call.note_leases(&header, renewed.map(|(&id, &ttl_ms)| (id, Use::Renewal { ttl_ms })));
     let mut response = LeaseResponse { header: call.header(&header), ..LeaseResponse::default() };
     let mut encoded = Vec::new();
     for (&id, ttl_ms) in ids.iter().zip(ttls_ms) {

@@ -1,12 +1,13 @@
 //! Reads the pages of a large response, holds its memory, and sends it in parts.
 
 use std::io;
+use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::partition::Consistency;
-use annulus_core::partition::keyspace::{self, Output, PAGE_BYTES, Read, Request, Scan};
+use annulus_core::partition::keyspace::{self, KeyRange, Output, PAGE_BYTES, Read, Request, Scan};
 use annulus_core::shares::max_wait;
 use annulus_etcd::{Parts, Source, Status};
 use annulus_http::{Body, Response};
@@ -16,8 +17,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::call::{Call, success};
-use super::errors;
+use super::{activity, errors};
+use crate::activity::sample::Work;
 use crate::client_tasks;
+use crate::http::admission::meter::Meter;
 use crate::http::state::etcd_quotas::Share;
 use crate::router::Router;
 
@@ -56,6 +59,11 @@ impl AsRef<[u8]> for Part {
 impl<R: Router> Reader<R> {
     pub(super) fn new(call: &Call<R>, consistency: Consistency) -> Self {
         Self { call: call.clone(), consistency, share: None, permit: None }
+    }
+
+    /// Counts the further pages for `top`.
+    pub(super) fn set_meter(&mut self, meter: Meter) {
+        self.call.meter = Some(Rc::new(meter));
     }
 
     /// Reserves memory without waiting. A response that `will_read` gets enough to finish, so that responses don't wait for each other.
@@ -128,6 +136,10 @@ impl<R: Router> Source for Reader<R> {
             }
         }
         Ok(call.read(read, self.consistency).await?.1)
+    }
+
+    fn count(&mut self, range: &KeyRange, keys: u64, bytes: usize) {
+        self.call.meter.iter().for_each(|meter| activity::count_page(meter, range, Work { keys, bytes }));
     }
 
     async fn reserve(&mut self, bytes: usize) -> Result<(), Status> {

@@ -1,12 +1,16 @@
 //! Sends streams of responses.
 
-use annulus_etcd::{Format, Status, success_trailers};
+use std::sync::Arc;
+
+use annulus_etcd::{Code, Format, Status, success_trailers};
 use annulus_http::response::content;
 use annulus_http::{Kind, Patience, Problem, Response, Sink, Trailers};
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use futures_util::future::OptionFuture;
+use tokio::sync::{Notify, oneshot};
 
 use super::call::Call;
+use crate::activity::watches::{ENDED, Listed};
 use crate::client_tasks;
 use crate::router::Router;
 
@@ -42,6 +46,32 @@ pub(super) fn stream<R: Router, F>(call: &Call<R>, produce: impl FnOnce(Response
 where
     F: Future<Output = Result<(), Status>> + 'static,
 {
+    start(call, |responses| (produce(responses), None))
+}
+
+/// Like [`stream`], for a stream that is in the member's list of watches. An administrator can end it.
+pub(super) fn watch<R: Router, F>(
+    call: &Call<R>,
+    produce: impl FnOnce(Responses, Listed) -> F,
+) -> Result<Response, Status>
+where
+    F: Future<Output = Result<(), Status>> + 'static,
+{
+    start(call, |responses| {
+        let listed = call.edge.resources.open_watches.add(call.owner(), responses.sink.backlog());
+        let ended = Arc::clone(listed.wake());
+        (produce(responses, listed), Some(ended))
+    })
+}
+
+/// `produce` can also return a signal that ends the stream.
+fn start<R: Router, F>(
+    call: &Call<R>,
+    produce: impl FnOnce(Responses) -> (F, Option<Arc<Notify>>),
+) -> Result<Response, Status>
+where
+    F: Future<Output = Result<(), Status>> + 'static,
+{
     let (resources, format) = (&call.edge.resources, call.format);
     let streams = &resources.etcd.streams;
     let full = || {
@@ -54,13 +84,17 @@ where
         Sink::new(Patience { places: resources.watches.open.clone(), memory: resources.watches.memory.clone() });
     let (call, checked, (trailers, later)) = (call.clone(), call.clone(), oneshot::channel());
     let responses = Responses { sink: sink.clone(), check_access: Box::new(move || checked.check_access()) };
+    let (producing, ended) = produce(responses);
     // Boxed, because the task would otherwise store it twice.
-    let producing = Box::pin(produce(responses));
+    let producing = Box::pin(producing);
     client_tasks::spawn(async move {
         let result = tokio::select! {
             biased;
             () = sink.closed() => return,
             status = call.interrupted() => Err(status),
+            Some(()) = OptionFuture::from(ended.as_deref().map(Notify::notified)) => {
+                Err(Status::new(Code::Unavailable, ENDED))
+            }
             result = producing => result,
         };
         match (format, result.map_err(|status| call.report(status))) {

@@ -15,6 +15,7 @@ use super::call::Call;
 use super::credentials::Credentials;
 use super::requests::Requests;
 use super::{cluster, concurrency, errors, health, kv, lease, snapshot, watch};
+use crate::activity::sample::Work;
 use crate::http::admission::admit;
 use crate::http::admission::gate::Gate;
 use crate::http::admission::target::Target;
@@ -50,7 +51,7 @@ pub(crate) async fn respond<R: Router>(
     let exchange = Exchange::new(connection, &request);
     let (parts, body) = request.into_parts();
     let credentials = Credentials::new(Rc::clone(gate), connection.source(), method, &parts.headers);
-    let visit = Visit::new(edge, Target::Etcd(method), &parts, connection.source());
+    let visit = Visit::new(edge, gate, Target::Etcd(method), &parts, connection.source());
     let mut received = Received { edge, method, format, parts: &parts, visit: &visit, body: Some(body) };
     let result = received.handle(credentials, &exchange).await;
     if result.as_ref().is_err_and(Status::is_not_primary) {
@@ -107,6 +108,7 @@ impl<R: Router> Received<'_, R> {
             exchange.take_turn().await;
             return kv::handle(&call, self.visit, method, &mut requests, exchange).await;
         }
+        let mut call = call.with_client(self.visit.client());
         let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
         let mut requests = self.requests(limit).await?;
         // The long calls have small responses, and a limit of their own.
@@ -114,10 +116,14 @@ impl<R: Router> Received<'_, R> {
             requests.receive_only().await?;
             exchange.take_turn().await;
         }
+        call.meter =
+            matches!(method, Method::Watch | Method::Snapshot).then(|| self.visit.meter(&edge.resources).into());
         // Boxed, because a future is as large as its largest handler.
         match method {
             Method::Watch => Box::pin(watch::session::handle(call, requests, &self.parts.headers)).await,
-            _ => Box::pin(handle_other(call, method, requests, is_tls)).await,
+            _ => Box::pin(handle_other(call, self.visit, method, requests, is_tls)).await.inspect(|response| {
+                self.visit.sample().count_work(Work { keys: 0, bytes: response.body().size_hint().lower() as usize });
+            }),
         }
     }
 
@@ -191,6 +197,7 @@ fn check_headers(parts: &Parts, fault: Option<Fault>) -> Result<(), Problem> {
 
 async fn handle_other<R: Router>(
     call: Call<R>,
+    visit: &Visit<'_>,
     method: Method,
     mut requests: Requests,
     is_tls: bool,
@@ -198,7 +205,7 @@ async fn handle_other<R: Router>(
     match method {
         Method::Compact => kv::compact(&call, requests.only().await?).await,
         Method::Grant => lease::grant(&call, requests.only().await?).await,
-        Method::Revoke => lease::revoke(&call, requests.only().await?).await,
+        Method::Revoke => lease::revoke(&call, visit, requests.only().await?).await,
         Method::KeepAlive => lease::keep_alive(call, requests).await,
         Method::TimeToLive => lease::time_to_live(&call, &mut requests).await,
         Method::Leases => {
@@ -211,7 +218,7 @@ async fn handle_other<R: Router>(
         | Method::Proclaim
         | Method::Leader
         | Method::Observe
-        | Method::Resign => concurrency::handle(call, method, requests).await,
+        | Method::Resign => concurrency::handle(call, visit, method, requests).await,
         Method::Snapshot => {
             let Empty {} = requests.only().await?;
             snapshot::handle(call).await

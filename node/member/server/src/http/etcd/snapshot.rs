@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use annulus_core::map::level::ETCD_SNAPSHOT_LEVEL;
 use annulus_core::partition::Consistency::Linearizable;
-use annulus_core::partition::keyspace::{Changes, Event, Header, Item, Output, PAGE_BYTES, Position, Read, View};
+use annulus_core::partition::keyspace::{
+    Changes, Event, Header, Item, KeyRange, Output, PAGE_BYTES, Position, Read, View,
+};
 use annulus_etcd::messages::SnapshotResponse;
 use annulus_etcd::{Code, Source, Status};
 use annulus_etcd_snapshot::{Bounds, ExceedsBounds, KeyValue, Writer};
@@ -88,6 +90,8 @@ impl<R: Router> Transfer<R> {
             else {
                 return Err(Status::UNEXPECTED_OUTPUT);
             };
+            let bytes = events.iter().map(|event| event.item.key.len() + event.item.value.len()).sum();
+            self.reader.count(&KeyRange::ALL, events.len() as u64, bytes);
             for Event { item, .. } in events {
                 self.reader.reserve(self.kept_bytes + 3 * item.value.len()).await?;
                 self.add_key(item).map_err(internal)?;

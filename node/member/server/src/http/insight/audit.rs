@@ -8,7 +8,6 @@ use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use annulus_types::key::after_prefix;
 use annulus_types::keyspace::Name;
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::gather::ask_all;
@@ -54,10 +53,7 @@ fn read(view: &View<'_>, query: Option<&str>) -> Result<Search, Problem> {
         return Err(query::invalid("key", "it can't be used with `prefix`"));
     }
     let parameter = if key.is_some() { "key" } else { "prefix" };
-    let name = Bytes::from(query::bytes(parameter, key.or(prefix).unwrap_or_default())?);
-    if name.len() > MAX_KEY_BYTES {
-        return Err(query::invalid(parameter, format_args!("a key has at most {MAX_KEY_BYTES} bytes")));
-    }
+    let name = query::name(parameter, key.or(prefix).unwrap_or_default(), MAX_KEY_BYTES)?;
     let parse =
         |text| Name::new(query::bytes("keyspace", text)?.into()).map_err(|error| query::invalid("keyspace", error));
     let keyspace = keyspace.map(parse).transpose()?.map(|name| name.to_string());

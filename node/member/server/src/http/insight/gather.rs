@@ -55,11 +55,23 @@ pub(super) async fn ask_all<T: DeserializeOwned, R: Router>(
     map: &Map,
     question: &Question,
     timeout: Duration,
+    add: impl FnMut(&Member, Result<T, String>),
+) -> Coverage {
+    ask_each(edge, map, |_| question.clone(), timeout, add).await
+}
+
+/// Like [`ask_all`], with a question for each member.
+pub(super) async fn ask_each<T: DeserializeOwned, R: Router>(
+    edge: &Edge<R>,
+    map: &Map,
+    question: impl Fn(&Member) -> Question,
+    timeout: Duration,
     mut add: impl FnMut(&Member, Result<T, String>),
 ) -> Coverage {
-    let deadline = Instant::now() + timeout * 3;
-    let asking = iter(&map.members)
-        .map(|member| async move { (member, ask(edge, member, question, timeout.min(time_left(deadline))).await) });
+    let (deadline, question) = (Instant::now() + timeout * 3, &question);
+    let asking = iter(&map.members).map(|member| async move {
+        (member, ask(edge, member, &question(member), timeout.min(time_left(deadline))).await)
+    });
     let (mut results, mut missing) = (std::pin::pin!(asking.buffer_unordered(CONCURRENCY)), Vec::new());
     while let Some((member, result)) = results.next().await {
         missing.extend(result.is_err().then(|| member.name.clone()));

@@ -57,11 +57,12 @@ async fn exchange_forever<R: Router>(edge: &Edge<R>) {
         let max_age_ms = u32::try_from((interval * 3).as_millis()).unwrap_or(u32::MAX);
         let question = Question::Limits { from: edge.member().get(), demand, max_age_ms };
         match ask(edge, collector, &question, QUICK).await {
-            Ok(Sums { used, age_ms, others }) => {
+            Ok(Sums { used, is_partial, age_ms, others }) => {
                 failures = 0;
                 limiter.rates().set_others(others, map.members.len());
                 let Some(counted_at) = asked.checked_sub(Duration::from_millis(age_ms)) else { continue };
                 let mut ledger = limiter.ledger();
+                ledger.is_partial = is_partial;
                 used.into_iter()
                     .for_each(|(prefix, (keys, bytes))| ledger.set_used(prefix, Amount { keys, bytes }, counted_at));
             }
@@ -93,12 +94,13 @@ async fn count_forever<R: Router>(edge: &Edge<R>) {
         has_counters = !quotas.is_empty();
         let prefixes = Vec::from_iter(quotas.iter().map(|quota| Bytes::copy_from_slice(quota.keys.as_bytes())));
         let count = count(edge, &map, &prefixes).await;
+        let is_partial = count.is_counting || count.has_gaps;
         let used = quotas.iter().zip(count.amounts).map(|(quota, amount)| {
-            let known = limiter.ledger().used(&quota.keys).filter(|_| count.is_counting || count.has_gaps);
+            let known = limiter.ledger().used(&quota.keys).filter(|_| is_partial);
             (quota.keys.clone(), amount.at_least(known.unwrap_or_default()))
         });
         let used = used.collect();
-        limiter.collector().set_used(started.into_std(), used);
+        limiter.collector().set_used(started.into_std(), used, is_partial);
         let parts = u32::try_from(quotas.len() / QUOTAS_PER_INTERVAL + 1).unwrap_or(u32::MAX);
         let interval = INTERVAL.max(INTERVAL_PER_PARTITION * map.partitions() * parts);
         // A first count reads keys. It leaves the lanes three quarters of their time.

@@ -1,4 +1,4 @@
-//! Metrics of limits and slow requests.
+//! Metrics of limits, slow requests and backups.
 
 use std::fmt;
 use std::sync::Weak;
@@ -8,6 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::activity::last_backup::LastBackupFile;
 use crate::http::state::resources::Resources;
 use crate::limiting::rejections::Limit;
 
@@ -30,6 +31,7 @@ impl Collector for InsightMetrics {
         for limit in Limit::ALL {
             resources.limiter.rejections.of(limit).encode(family.encode_family(&[("limit", limit.name())])?)?;
         }
+        encode_backups(&resources.activity.last_backup, &mut encoder)?;
         let (mut limits, mut uses) = (Vec::new(), Vec::new());
         for quota in resources.security.in_effect().limits.quotas() {
             let (keys, bytes) =
@@ -51,4 +53,17 @@ impl Collector for InsightMetrics {
         }
         Ok(())
     }
+}
+
+/// Encodes 0 for a time that this member does not know. A query can then distinguish that from a failed scrape.
+fn encode_backups(known: &LastBackupFile, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let (backup_ms, point_ms) = (known.backup().map(|it| it.finished_ms), known.point().map(|it| it.time_ms));
+    for (name, help, ms) in [
+        ("last_backup_timestamp_seconds", "Time at which the newest known backup was complete, or 0", backup_ms),
+        ("last_point_timestamp_seconds", "Time of the newest known point of a continuous archive, or 0", point_ms),
+    ] {
+        let seconds = ConstGauge::new(ms.unwrap_or_default() / 1000);
+        seconds.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+    }
+    Ok(())
 }

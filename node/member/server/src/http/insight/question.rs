@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_api::overview::{LastBackup, MemberReport};
+use annulus_api::activity::TopSort;
 use annulus_core::id::MemberId;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, RequestBody, Response};
@@ -12,7 +12,11 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use super::member_report::report;
 use crate::activity::changes::Search;
+use crate::activity::journal::Span;
+use crate::activity::last_backup::BackupRecord;
+use crate::activity::watches::Selection;
 use crate::http::protocol::json::{from_json, to_json};
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
@@ -37,16 +41,26 @@ pub(super) struct Addressed<Q> {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Question {
-    /// Returns `Top`.
-    Top { limit: usize },
+    /// Returns `Excerpt`.
+    Timeline(Span),
+    /// Returns a list of `SeenRevision`.
+    Revisions { keyspace: String, id: u64 },
+    /// Returns `Top`. Older members neither send nor read `sort`, and sort by requests.
+    Top { limit: usize, sort: Option<TopSort> },
     /// Returns a list of `SlowRequest`.
     Slow { limit: usize },
     /// Returns `AuditLog`.
     Audit(Search),
+    /// Returns `WatchList`.
+    Watches(Selection),
+    /// Returns `Ending`. With `only_open`, a watch of a keyspace other than `default` is not ended.
+    EndWatch { number: u64, only_open: bool },
+    /// Returns `Sightings`.
+    Leases { keyspace: String, id: u64, leases: Vec<i64> },
     /// Returns `MemberReport`.
     Report {},
     /// Stores the backup, and returns null.
-    LastBackup(LastBackup),
+    LastBackup(BackupRecord),
     /// Returns `Sums`.
     Limits { from: u64, demand: Demand, max_age_ms: u32 },
 }
@@ -80,8 +94,21 @@ pub(super) async fn answer<R: Router>(edge: &Edge<R>, question: Question) -> Res
     let failed =
         |error: &dyn std::fmt::Display| Problem::new(Kind::Internal, format!("its files can't be used: {error}"));
     Ok(match question {
-        Question::Top { limit } => to_json(&resources.activity.top.report(now.into_std(), limit)),
+        Question::Timeline(span) => to_json(&resources.activity.journal.excerpt(span)),
+        Question::Revisions { keyspace, id } => to_json(&resources.activity.journal.revisions(keyspace, id)),
+        Question::Top { limit, sort } => {
+            to_json(&resources.activity.top.sorted_report(now.into_std(), limit, sort.unwrap_or(TopSort::Requests)))
+        }
         Question::Slow { limit } => to_json(&resources.activity.slow.latest(limit)),
+        Question::Watches(selection) => {
+            let member = edge.member();
+            let listing = move || resources.open_watches.list(member, &resources.activity.member, &selection);
+            to_json(&spawn_blocking(listing).await.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?)
+        }
+        Question::EndWatch { number, only_open } => {
+            to_json(&resources.open_watches.end(edge.member(), &resources.activity.member, number, only_open))
+        }
+        Question::Leases { keyspace, id, leases } => to_json(&resources.lease_clients.find(&keyspace, id, &leases)),
         Question::Report {} => to_json(&report(edge)),
         Question::Audit(search) => {
             let turn = edge.resources.insight.searches.take(now + SEARCH_WAIT).await?;
@@ -89,7 +116,7 @@ pub(super) async fn answer<R: Router>(edge: &Edge<R>, question: Question) -> Res
             to_json(&found.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?)
         }
         Question::LastBackup(backup) => {
-            let stored = spawn_blocking(move || resources.activity.last_backup.set(backup)).await;
+            let stored = spawn_blocking(move || resources.activity.last_backup.add(backup, Clock::wall_ms())).await;
             to_json(&stored.map_err(|error| failed(&error))?)
         }
         Question::Limits { from, demand, max_age_ms } => {
@@ -98,27 +125,4 @@ pub(super) async fn answer<R: Router>(edge: &Edge<R>, question: Question) -> Res
             to_json(&resources.limiter.collector().exchange(now.into_std(), from, demand, max_age))
         }
     })
-}
-
-fn report<R: Router>(edge: &Edge<R>) -> MemberReport {
-    let (status, resources) = (edge.router.status(), &edge.resources);
-    let (requests, errors, latency_counts) = resources.activity.totals.read();
-    MemberReport {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        ready: status.not_ready.is_empty(),
-        not_ready: status.not_ready,
-        uptime_seconds: status.uptime.as_secs(),
-        disk_bytes_free: status.disk.map(|disk| disk.free_bytes),
-        disk_bytes_total: status.disk.map(|disk| disk.total_bytes),
-        data_bytes: status.disk.map(|disk| disk.data_bytes),
-        certificate_expires_ms: resources.security.status().expires_at.map(|seconds| seconds.saturating_mul(1000)),
-        integrity: edge.router.integrity(),
-        last_backup: resources.activity.last_backup.get(),
-        role: edge.router.role(),
-        time_ms: Clock::wall_ms(),
-        requests,
-        errors,
-        limited: resources.limiter.rejections.total(),
-        latency_counts,
-    }
 }

@@ -28,7 +28,7 @@ use crate::http::locks::fence::Claim;
 use crate::http::protocol::condition::{Conditions, of_version};
 use crate::http::protocol::headers::Headers;
 use crate::http::protocol::json::{from_json, ttl_ms};
-use crate::http::protocol::{base64_field, query};
+use crate::http::protocol::{base64_field, failure, query};
 use crate::http::reads::standby_reads;
 use crate::http::state::edge::Edge;
 use crate::router::{Router, timing};
@@ -113,9 +113,8 @@ impl<R: Router> Running<'_, R> {
         let (edge, status) = (&*self.shared.edge, StatusCode::OK);
         let (key, group) = self.key(Can::Read, get.key.take(), get.key_base64.take())?;
         let (consistency, timeout) = (query::consistency(get.consistency.as_deref())?, self.timeout(get.timeout_ms)?);
-        let sampled = self.visit.is_sample().then(|| key.clone());
         let reply = standby_reads::get(&*edge.router, group, key, consistency, timeout).await;
-        let item = kv::item_of(reply, self.visit, sampled)?;
+        let item = kv::item_of(reply, self.visit)?;
         let result = BatchResult { version: Some(item.version), ttl_ms: item.ttl_ms, ..self.result(status) };
         Ok((status, batch::value_line(result, &item.value, get.max_value_bytes, &edge.resources.memory)?))
     }
@@ -173,7 +172,7 @@ fn change(item: &mut BatchWrite, is_put: bool, max_value_bytes: usize) -> Result
     }
     let value = bytes("value", item.value.take(), item.value_base64.take())?;
     if value.len() > max_value_bytes {
-        return Err(kv::too_large(max_value_bytes));
+        return Err(failure::value_too_large("the value", max_value_bytes, Some(value.len() as u64)));
     }
     if item.ttl.is_some() {
         return Ok(Change::Update { value });

@@ -16,6 +16,7 @@ use http::request::Parts;
 use tokio::time::Instant;
 
 use super::kv;
+use crate::activity::sample::Work;
 use crate::http::admission::audited::Audited;
 use crate::http::admission::visit::{Access, Visit};
 use crate::http::locks::fence::{self, Claim};
@@ -53,9 +54,10 @@ pub(crate) async fn handle<R: Router>(
     // Otherwise the response would report success while keys with the prefix remain.
     caller.check(Can::Write, &request.prefix)?;
     visit.set_first_key(&request.prefix);
-    visit.count_prefix(&request.prefix, Access::Write);
+    visit.count_prefix(&request.prefix, Access::Write, Work::default());
     let fence = fence::of_write(edge, claim, false, deadline).await?;
     let page = request.page(edge).await?;
+    visit.count_prefix(&request.prefix, Access::Write, Work { keys: page.items.len() as u64, bytes: 0 });
     let more = page.cursor.is_some();
     let deleting = iter(page.items).map(|(key, _)| delete(edge, visit, key, fence.clone(), deadline));
     let mut results = std::pin::pin!(deleting.buffer_unordered(CONCURRENCY));

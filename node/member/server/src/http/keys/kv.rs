@@ -19,6 +19,7 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 use tokio::time::Instant;
 
+use crate::activity::sample::Work;
 use crate::activity::top::List;
 use crate::http::admission::audited::Audited;
 use crate::http::admission::quota;
@@ -67,19 +68,18 @@ async fn get<R: Router>(
     let consistency = query::consistency(consistency)?;
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.conditions(parts)?;
-    let sampled = visit.is_sample().then(|| key.clone());
     let reply = match moment {
         None => standby_reads::get(&*edge.router, group, key, consistency, timeout).await,
         Some(_) => edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await,
     };
-    found(edge, item_of(reply, visit, sampled)?, &conditions, parts.method == Method::HEAD)
+    found(edge, item_of(reply, visit)?, &conditions, parts.method == Method::HEAD)
 }
 
-/// Returns the item in the reply to a get. `sampled` is its key, if the visit is a sample.
-pub(super) fn item_of(reply: Reply, visit: &Visit<'_>, sampled: Option<Key>) -> Result<Item, Problem> {
-    if let Some(key) = sampled {
-        let bytes = if let Reply::Get(Some(item)) = &reply { item.value.len() } else { 0 };
-        visit.count_key(key.bytes(), Access::Read, bytes);
+/// Returns the item in the reply to a get, and counts it.
+pub(super) fn item_of(reply: Reply, visit: &Visit<'_>) -> Result<Item, Problem> {
+    let bytes = if let Reply::Get(Some(item)) = &reply { item.value.len() } else { 0 };
+    if visit.sample().announce(Work::of_key(bytes)) {
+        visit.count_key(&visit.name().unwrap_or_default(), Access::Read, bytes);
     }
     match reply {
         Reply::Get(Some(item)) => Ok(item),
@@ -108,8 +108,12 @@ async fn put<R: Router>(
     // The reservation is held until the response, because the value stays in memory until then.
     let limit = edge.resources.limits.max_value_bytes;
     let read = edge.resources.read_body(body, limit).await;
-    let (value, _reservation) = read
-        .map_err(|problem| if problem.kind() == Kind::BodyTooLarge { too_large(limit).closing() } else { problem })?;
+    let (value, _reservation) = read.map_err(|problem| match problem.kind() {
+        Kind::BodyTooLarge => {
+            failure::value_too_large("the value", limit, annulus_http::upload::found_bytes(&problem)).closing()
+        }
+        _ => problem,
+    })?;
     let idempotency_key = headers.idempotency_key.map(|key| visit.caller().idempotency_key(key));
     let change = match ttl {
         Ttl::Set(ttl_ms) => Change::Put { value, ttl_ms },
@@ -118,15 +122,6 @@ async fn put<R: Router>(
     let age_ms = supported_age_ms(edge, headers.write_age_ms()?)?;
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
     KeyWrite { edge, visit, group, conditions, timeout }.run(write, claim).await.map(Written::into_response)
-}
-
-/// Returns the problem of a value that is too large. It names the setting.
-pub(super) fn too_large(limit: usize) -> Problem {
-    let detail = format!(
-        "the value has more than {limit} bytes, the most that this store accepts; `maxValueBytes` in the StorageCluster, or \
-         ANNULUS_MAX_VALUE_BYTES of each member, sets that limit; nothing was changed"
-    );
-    Problem::new(Kind::BodyTooLarge, detail).with("limit", limit)
 }
 
 async fn delete<R: Router>(

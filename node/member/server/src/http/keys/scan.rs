@@ -5,6 +5,7 @@
 
 use annulus_access::Can;
 use annulus_api::{key as api, text};
+use annulus_core::map::level::SIZES_LEVEL;
 use annulus_core::partition::{Item, MAX_KEY_BYTES};
 use annulus_http::response::empty;
 use annulus_http::{Problem, Response};
@@ -15,6 +16,7 @@ use http::header::{ETAG, GetAll, HeaderValue, IF_NONE_MATCH};
 use http::request::Parts;
 use sha2::{Digest, Sha256};
 
+use crate::activity::sample::Work;
 use crate::http::admission::visit::{Access, Visit};
 use crate::http::protocol::query;
 use crate::http::reads::listing::ListRequest;
@@ -25,43 +27,53 @@ use crate::router::Router;
 
 /// Returns a page of keys, or 304 if it has not changed.
 pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: &Parts) -> Result<Response, Problem> {
-    let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "moment", "timeout"];
-    let [prefix, limit, cursor, start, values, consistency, moment, timeout] =
+    let names = ["prefix", "limit", "cursor", "start", "values", "sizes", "consistency", "moment", "timeout"];
+    let [prefix, limit, cursor, start, values, sizes, consistency, moment, timeout] =
         query::parameters(parts.uri.query(), names)?;
-    let values = query::flag("values", values)?;
+    let (values, sizes) = (query::flag("values", values)?, query::flag("sizes", sizes)?);
     let mut request =
         ListRequest::<Item>::read(edge, visit.caller(), Can::Read, [prefix, limit, cursor, consistency, timeout])?;
     visit.set_first_key(&request.prefix);
-    visit.count_prefix(&request.prefix, Access::Read);
+    visit.count_prefix(&request.prefix, Access::Read, Work::default());
     request.query.moment = moment_parameter(edge, moment, consistency).await?;
     if let Some(start) = start {
         if cursor.is_some() {
             return Err(query::invalid("start", "it can't be used with `cursor`, which has a start of its own"));
         }
-        let start = query::bytes("start", start)?;
-        if start.len() > MAX_KEY_BYTES {
-            return Err(query::invalid("start", format_args!("a key has at most {MAX_KEY_BYTES} bytes")));
-        }
+        let start = query::name("start", start, MAX_KEY_BYTES)?;
         request.query.start_at(&start);
     }
     let known = parts.headers.get_all(IF_NONE_MATCH);
-    if known.iter().next().is_some() && values {
+    // Members of older releases return no sizes, so the values are read instead.
+    let reads_values = values || (sizes && edge.map()?.level < SIZES_LEVEL);
+    let prefix = request.prefix.clone();
+    let count = |work| visit.count_prefix(&prefix, Access::Read, work);
+    if known.iter().next().is_some() && reads_values {
         // Usually nothing has changed. Then the values need not be read.
-        let tag = tag(&request.page(edge).await?);
+        let page = request.page(edge).await?;
+        count(Work { bytes: 0, ..page.work() });
+        let tag = tag(&page);
         if is_known(&known, &tag) {
             return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
         }
     }
-    request.query.values = values;
+    (request.query.values, request.query.sizes) = (reads_values, sizes && !reads_values);
     let page = request.page(edge).await?;
     let tag = tag(&page);
     if is_known(&known, &tag) {
+        count(Work { bytes: 0, ..page.work() });
         return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
     }
-    let response = page.respond(if values {
-        |part, key, item| LongValue::begin(part, key_json(key, item), item.value.clone()).map(Some)
-    } else {
-        |part, key, item| write_fields(part, &key_json(key, item)).map(|()| None)
+    count(page.work());
+    let response = page.respond(match (values, sizes) {
+        (true, false) => |part, key, item| LongValue::begin(part, key_json(key, item), item.value.clone()).map(Some),
+        (true, true) => |part, key, item| LongValue::begin(part, sized_json(key, item), item.value.clone()).map(Some),
+        (false, false) => |part, key, item| write_fields(part, &key_json(key, item)).map(|()| None),
+        (false, true) if reads_values => |part, key, item| write_fields(part, &sized_json(key, item)).map(|()| None),
+        (false, true) => |part, key, item| {
+            let json = api::Item { value_bytes: item.size().map(u64::from), ..key_json(key, item) };
+            write_fields(part, &json).map(|()| None)
+        },
     })?;
     Ok(with_tag(response, tag))
 }
@@ -93,5 +105,9 @@ fn is_known(known: &GetAll<'_, HeaderValue>, tag: &str) -> bool {
 
 fn key_json<'a>(key: &'a [u8], item: &Item) -> api::Item<'a> {
     let (key, key_base64) = text::encode(key);
-    api::Item { key, key_base64, version: item.version, ttl_ms: item.ttl_ms, value: None, value_base64: None }
+    api::Item { key, key_base64, version: item.version, ttl_ms: item.ttl_ms, ..api::Item::default() }
+}
+
+fn sized_json<'a>(key: &'a [u8], item: &Item) -> api::Item<'a> {
+    api::Item { value_bytes: Some(item.value.len() as u64), ..key_json(key, item) }
 }

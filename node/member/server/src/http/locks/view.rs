@@ -11,7 +11,7 @@ use annulus_http::{Kind, Problem, Response};
 use http::request::Parts;
 use serde_json::Value;
 
-use crate::http::admission::caller::Caller;
+use crate::http::admission::visit::Visit;
 use crate::http::protocol::json::to_json;
 use crate::http::protocol::{failure, query};
 use crate::http::reads::listing::ListRequest;
@@ -39,10 +39,15 @@ pub(crate) async fn get<R: Router>(
 }
 
 /// Returns a page of locks.
-pub(crate) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
+pub(crate) async fn list<R: Router>(
+    edge: &Edge<R>,
+    visit: &Visit<'_>,
+    query: Option<&str>,
+) -> Result<Response, Problem> {
     let parameters = query::parameters(query, ["prefix", "limit", "cursor", "consistency", "timeout"])?;
-    let request = ListRequest::<View>::read(edge, caller, Can::Inspect, parameters)?;
+    let request = ListRequest::<View>::read(edge, visit.caller(), Can::Inspect, parameters)?;
     let page = request.page(edge).await?;
+    visit.sample().count_work(page.work());
     page.respond(|part, _, view| write_fields(part, &lock_json(view)).map(|()| None))
 }
 

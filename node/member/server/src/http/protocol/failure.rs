@@ -86,3 +86,10 @@ fn not_primary(reason: Reason) -> Problem {
     };
     Problem::temporary(Kind::NotPrimary, format!("the store is no longer the primary: {detail}; nothing was changed"))
 }
+
+/// Returns the problem of a value that is too large. `what` names it, and `found` is its size, if that is known.
+pub(crate) fn value_too_large(what: &str, limit: usize, found: Option<u64>) -> Problem {
+    let remedy = "split the value, or raise `maxValueBytes` in the StorageCluster, or ANNULUS_MAX_VALUE_BYTES of each member; \
+                  nothing was changed";
+    annulus_http::upload::exceeded(what, limit, found, remedy)
+}

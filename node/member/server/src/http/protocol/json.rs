@@ -10,9 +10,11 @@ use serde_json::Number;
 /// Parses a JSON body. Skips the byte order mark that Windows editors add.
 pub(crate) fn from_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
-    serde_json::from_slice(body).map_err(|error| {
+    annulus_api::json::parse(body).map_err(|error| {
         let mistake = annulus_files::json::explain_object(body, &error.to_string());
-        Problem::new(Kind::InvalidJson, mistake.to_string()).with("line", mistake.line).with("column", mistake.column)
+        let problem = Problem::new(Kind::InvalidJson, mistake.to_string());
+        let problem = problem.with("line", mistake.line).with("column", mistake.column);
+        error.field().into_iter().fold(problem, |problem, field| problem.with("field", field))
     })
 }
 

@@ -79,6 +79,18 @@ pub(crate) fn invalid(parameter: &'static str, fault: impl std::fmt::Display) ->
     Problem::new(Kind::InvalidParameter, format!("`{parameter}`: {fault}")).with("parameter", parameter)
 }
 
+/// Decodes a key or a prefix that has at most `limit` bytes.
+pub(crate) fn name(parameter: &'static str, value: &str, limit: usize) -> Result<Bytes, Problem> {
+    match bytes(parameter, value)? {
+        name if name.len() <= limit => Ok(name.into()),
+        name => Err(too_long(parameter, name.len(), limit)),
+    }
+}
+
+pub(crate) fn too_long(parameter: &'static str, bytes: usize, limit: usize) -> Problem {
+    invalid(parameter, format_args!("it has {bytes} bytes, and a key has at most {limit} bytes")).with("limit", limit)
+}
+
 /// Decodes a form-encoded value, in which `+` is a space.
 pub(crate) fn bytes(parameter: &'static str, value: &str) -> Result<Vec<u8>, Problem> {
     decode(value, true).map_err(|fault| invalid(parameter, fault))

@@ -86,7 +86,7 @@ impl<T: Content> ListRequest<T> {
         let cursor = cursor.map(|cursor| cursor::read(Self::CURSORS, cluster, &prefix, cursor)).transpose()?;
         let (after, point) = cursor.unzip();
         let point = point.flatten().filter(|_| T::SPACE == Space::Keys && consistency == Consistency::Stale);
-        let query = Query { prefixes, after, limit, values: false, consistency, moment: None };
+        let query = Query { prefixes, after, limit, values: false, sizes: false, consistency, moment: None };
         Ok(Self { prefix, query, point, deadline, content: PhantomData })
     }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io;
 
 use annulus_api::key::Item;
+use annulus_core::listing::Content;
 use annulus_http::response::content;
 use annulus_http::{Body, Kind, Problem, Reservation, Response};
 use base64::Engine;
@@ -13,6 +14,7 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 
+use crate::activity::sample::Work;
 use crate::http::protocol::json::to_json;
 
 /// Size of a part, in bytes.
@@ -31,6 +33,13 @@ pub(crate) struct Page<T> {
 
 /// Writes one item without its closing brace, and returns a value that follows in pieces.
 type Write<T> = fn(&mut Vec<u8>, &Bytes, &T) -> serde_json::Result<Option<LongValue>>;
+
+impl<T: Content> Page<T> {
+    /// Returns the number of names, and their size with their content.
+    pub(crate) fn work(&self) -> Work {
+        self.items.iter().map(|(name, content)| Work::of_key(name.len() + content.bytes())).sum()
+    }
+}
 
 impl<T: Send + 'static> Page<T> {
     /// The response with the page as JSON.

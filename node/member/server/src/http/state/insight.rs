@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_api::activity::{SlowRequests, Top};
+use annulus_api::activity::{SlowRequests, Top, TopSort};
 use annulus_api::overview::Overview;
 use annulus_http::{Kind, Problem};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -15,15 +15,21 @@ const MAX_AGE: Duration = Duration::from_millis(900);
 /// The state of one member. All its I/O threads share it.
 #[derive(Debug)]
 pub(crate) struct InsightState {
-    pub(crate) top: Cached<Top>,
+    /// One for each order.
+    pub(crate) top: [Cached<Top>; TopSort::ALL.len()],
     pub(crate) slow: Cached<SlowRequests>,
     pub(crate) overview: Cached<Overview>,
+    /// Whether a restore is unfinished.
+    pub(crate) restoring: Cached<Option<bool>>,
+    pub(crate) timelines: Turns,
     pub(crate) surveys: Turns,
     /// Those of administrators, which no team can delay.
     pub(crate) admin_surveys: Turns,
     pub(crate) audit_requests: Turns,
     /// Searches in this member's files.
     pub(crate) searches: Turns,
+    /// Lists of watches, leases and locks: those of teams, and those of administrators.
+    pub(crate) owner_lists: [Turns; 2],
 }
 
 /// A result that all requests within a second share.
@@ -36,10 +42,22 @@ pub(crate) struct Turns(Arc<Semaphore>, usize);
 
 impl Default for InsightState {
     fn default() -> Self {
-        let (top, slow, overview) = Default::default();
-        let [surveys, admin_surveys, audit_requests, searches] =
-            [2, 2, 2, 1].map(|count| Turns(Arc::new(Semaphore::new(count)), count));
-        Self { top, slow, overview, surveys, admin_surveys, audit_requests, searches }
+        let (top, slow, overview, restoring) = Default::default();
+        let [timelines, surveys, admin_surveys, audit_requests, searches] =
+            [2, 2, 2, 2, 1].map(|count| Turns(Arc::new(Semaphore::new(count)), count));
+        let owner_lists = [2, 2].map(|count| Turns(Arc::new(Semaphore::new(count)), count));
+        Self {
+            top,
+            slow,
+            overview,
+            restoring,
+            timelines,
+            surveys,
+            admin_surveys,
+            audit_requests,
+            searches,
+            owner_lists,
+        }
     }
 }
 

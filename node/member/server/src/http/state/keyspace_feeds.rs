@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use annulus_core::id::MemberId;
@@ -36,6 +37,8 @@ pub(crate) struct Feeds(RefCell<BTreeMap<(Name, u64), Weak<SharedFeed>>>);
 pub(crate) struct SharedFeed {
     pub(crate) feed: RefCell<Feed>,
     pub(crate) streams: RefCell<BTreeMap<StreamId, Rc<Notify>>>,
+    /// The newest revision of the keyspace, for other threads.
+    pub(crate) revision: Arc<AtomicU64>,
     pub(crate) clock: Clock,
     /// Time without a current replica after which streams end.
     pub(crate) patience: Duration,
@@ -66,6 +69,7 @@ impl Feeds {
         let shared = Rc::new(SharedFeed {
             feed,
             streams: RefCell::default(),
+            revision: Arc::new(header.revision.into()),
             clock,
             patience,
             refusal: Cell::new(None),
@@ -105,6 +109,7 @@ impl SharedFeed {
                 let (mut feed, now) = (self.feed.borrow_mut(), self.clock.now());
                 let before = feed.recent_bytes();
                 let continues = feed.polled(now, reply);
+                self.revision.store(feed.header().revision, Ordering::Relaxed);
                 // Without room for more, the feed keeps its size. The watches read the rest from a replica.
                 drop(memory.take());
                 let quota = &resources.watches.keyspace_events;

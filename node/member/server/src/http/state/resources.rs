@@ -14,6 +14,8 @@ use super::returned_revisions::ReturnedRevisions;
 use super::watch_hub::Hub;
 use super::watchdog::Watchdog;
 use crate::activity::Activity;
+use crate::activity::leases::LeaseClients;
+use crate::activity::watches::OpenWatches;
 use crate::limiting::Limiter;
 use crate::metrics::Metrics;
 use crate::security::Security;
@@ -36,6 +38,8 @@ pub struct Resources {
     pub(crate) admin_connections: Quota,
     pub(crate) lock_waits: Quota,
     pub(crate) watches: Hub,
+    pub(crate) open_watches: Arc<OpenWatches>,
+    pub(crate) lease_clients: LeaseClients,
     pub(crate) etcd: Quotas,
     pub(crate) returned_revisions: ReturnedRevisions,
     pub(crate) activity: Activity,
@@ -66,6 +70,8 @@ impl Resources {
             admin_connections: Quota::new(limits.max_admin_connections, http.admin_connections.clone()),
             lock_waits: Quota::new(limits.max_lock_waits, http.lock_waits.clone()),
             watches: Hub::new(&limits, &metrics),
+            open_watches: Arc::default(),
+            lease_clients: LeaseClients::new(limits.watches.max_open),
             new_moment: Mutex::default(),
             backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
             returned_revisions: ReturnedRevisions::default(),

@@ -15,6 +15,7 @@ mod locks;
 mod malformed;
 mod members;
 mod multi_key;
+mod numbers;
 mod plan;
 mod probes;
 mod renewals;

@@ -162,7 +162,8 @@ fn an_oversized_transaction_is_rejected_with_the_limit() {
         let mut client = server.connect().await;
         let head = format!("POST /v1/txn HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", MAX_BODY_BYTES + 1);
         client.send(head.as_bytes()).await;
-        assert_eq!(client.response().await.problem(413, "body-too-large")["limit"], MAX_BODY_BYTES);
+        let problem = client.response().await.problem(413, "body-too-large");
+        assert_eq!((&problem["limit"], &problem["found"]), (&json!(MAX_BODY_BYTES), &json!(MAX_BODY_BYTES + 1)));
         client.closed().await;
         let full = json!({"then": puts(128)});
         assert_eq!(server.call("POST /v1/txn", &[], full.to_string().as_bytes()).await.status, 200);
@@ -176,6 +177,16 @@ fn a_value_above_the_limit_is_413_and_a_time_to_live_out_of_range_422() {
         let body = json!({"then": [put("a"), {"put": {"key": "b", "value": "x".repeat(11)}}]});
         let problem = assert_rejected(&server, 413, "body-too-large", &body).await;
         assert_eq!((&problem["place"], &problem["limit"]), (&json!("then[1]"), &json!(10)));
+        let batch = json!({"items": [body["then"][1]]}).to_string();
+        let single = server.call("PUT /v1/kv/b", &[], &[b'x'; 11]).await.problem(413, "body-too-large");
+        let item = server.call("POST /v1/batch", &[], batch.as_bytes()).await.json()["problem"].take();
+        for problem in [problem, single, item] {
+            assert_eq!(problem["found"], 11, "{problem}");
+            assert!(
+                problem["detail"].as_str().unwrap().contains("has 11 bytes, and the limit is 10 bytes"),
+                "{problem}"
+            );
+        }
         for ttl_ms in [json!(0), json!(-1), json!(1.5), json!(315_360_000_001_u64), json!(18_446_744_073_709_551_616.0)]
         {
             let body = json!({"then": [{"put": {"key": "a", "value": "v", "ttl_ms": ttl_ms}}]});

@@ -4,6 +4,7 @@ use annulus_api::activity::AuditAction;
 use annulus_core::partition::txn::{Action, Done};
 use annulus_core::txn::{Answer, Failure, Transaction};
 
+use crate::activity::sample::Work;
 use crate::activity::top::List;
 use crate::http::admission::audited::Audited;
 use crate::http::admission::visit::{Access, Visit};
@@ -14,15 +15,35 @@ pub(super) fn count(visit: &Visit<'_>, Transaction { conditions, locks, then, ot
     let keys =
         || then.iter().chain(otherwise).map(Action::key).chain(conditions.iter().map(|condition| &condition.key));
     keys().next().inspect(|key| visit.set_first_key(key.bytes()));
-    if !visit.is_sample() {
+    let work = then.iter().chain(otherwise).map(|action| Work::of_key(written_bytes(action))).sum();
+    if !visit.sample().announce(work) {
         return;
     }
     conditions.iter().for_each(|condition| visit.count_key(condition.key.bytes(), Access::Read, 0));
     locks.iter().for_each(|held| visit.count(List::Locks, held.lock.bytes(), Access::Read, 0));
     for action in then.iter().chain(otherwise) {
-        let bytes = if let Action::Put { value, .. } | Action::Update { value, .. } = action { value.len() } else { 0 };
-        visit.count_key(action.key().bytes(), if action.is_write() { Access::Write } else { Access::Read }, bytes);
+        visit.count_key(action.key().bytes(), access(action), written_bytes(action));
     }
+}
+
+/// Counts the values that the gets of a branch return.
+pub(super) fn count_results(visit: &Visit<'_>, actions: &[Action], results: &[Done]) {
+    let work =
+        |done: &Done| Work { keys: 0, bytes: if let Done::Got(Some(item)) = done { item.value.len() } else { 0 } };
+    let mut sample = visit.sample();
+    if sample.announce(results.iter().map(work).sum()) {
+        for (action, done) in actions.iter().zip(results) {
+            sample.count_key(None, action.key().bytes(), access(action), work(done));
+        }
+    }
+}
+
+fn access(action: &Action) -> Access {
+    if action.is_write() { Access::Write } else { Access::Read }
+}
+
+fn written_bytes(action: &Action) -> usize {
+    if let Action::Put { value, .. } | Action::Update { value, .. } = action { value.len() } else { 0 }
 }
 
 /// Starts the audit of both branches. The operations of `else` are numbered after those of `then`.
@@ -46,6 +67,7 @@ pub(super) fn finish(visit: &Visit<'_>, audited: Audited<'_>, transaction: &Tran
     let Transaction { conditions, locks, then, otherwise, .. } = transaction;
     match &outcome.answer {
         Answer::Committed { then: is_then, results, .. } => {
+            count_results(visit, if *is_then { then } else { otherwise }, results.as_deref().unwrap_or_default());
             let ran = if *is_then { 0..then.len() } else { then.len()..then.len() + otherwise.len() };
             let was_absent =
                 |at| results.as_ref().is_some_and(|results| results.get(at) == Some(&Done::Deleted(false)));

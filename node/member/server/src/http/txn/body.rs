@@ -17,6 +17,7 @@ use rand::RngExt;
 use serde_json::{Number, Value};
 
 use crate::http::protocol::base64_field;
+use crate::http::protocol::failure::value_too_large;
 use crate::http::protocol::json::{from_json, ttl_ms};
 use crate::http::protocol::query::invalid_lock_name;
 
@@ -38,7 +39,7 @@ pub(super) type ConditionIndexes = Vec<usize>;
 
 /// Parses a body. The transaction has no fence yet. Without an `id`, it gets a random name.
 pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<(Transaction, ConditionIndexes), Problem> {
-    let UncheckedTxn { id, conditions, then, otherwise } = from_json(body)?;
+    let UncheckedTxn { id, conditions, then, otherwise } = from_json(body).map_err(with_place)?;
     let count = conditions.count + then.count + otherwise.count;
     if count > MAX_OPERATIONS {
         return Err(invalid(&Invalid::TooManyOperations(count)));
@@ -52,6 +53,13 @@ pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<(Transaction, 
     let transaction = Transaction { name, conditions, locks, then, otherwise, fence: None };
     transaction.check().map_err(|error| invalid(&error))?;
     Ok((transaction, indexes))
+}
+
+/// Adds the item, such as `then[2]`, to a problem about one of its fields.
+fn with_place(problem: Problem) -> Problem {
+    let place = |field: &Value| Some(field.as_str()?.split_once(']')?.0.to_owned() + "]");
+    let place = problem.body().other.get("field").and_then(place);
+    place.into_iter().fold(problem, |problem, place| problem.with("place", place))
 }
 
 fn is_lock(condition: &TxnCondition<Number>) -> bool {
@@ -202,9 +210,8 @@ fn read_put(place: Place, put: TxnPut<Number, Value>, max_value_bytes: usize) ->
     let key = read_key(place, "put.", key, key_base64)?;
     let value = bytes(place, "put.value", value, value_base64)?;
     if value.len() > max_value_bytes {
-        let detail = format!("`{place}.put.value` has {} bytes; a value has at most {max_value_bytes}", value.len());
-        let problem = Problem::new(Kind::BodyTooLarge, detail);
-        return Err(problem.with("place", place.to_string()).with("limit", max_value_bytes));
+        let problem = value_too_large(&format!("`{place}.put.value`"), max_value_bytes, Some(value.len() as u64));
+        return Err(problem.with("place", place.to_string()));
     }
     match (ttl_ms, ttl) {
         (ttl_ms, None) => {

@@ -76,7 +76,7 @@ pub(super) async fn post<R: Router + 'static>(
     }
     transaction.fence = fence_of(edge, &transaction, claim, deadline).await?;
     if let Some(keys) = Snapshot::keys_of(&transaction)
-        && let Some(response) = snapshot(edge, &map, &transaction, keys, deadline).await?
+        && let Some(response) = snapshot(edge, visit, &map, &transaction, keys, deadline).await?
     {
         return Ok(response);
     }
@@ -101,6 +101,7 @@ async fn fence_of<R: Router>(
 /// Reads the keys at one point in time. Returns `None` if that is not possible without holds.
 async fn snapshot<R: Router + 'static>(
     edge: &Edge<R>,
+    visit: &Visit<'_>,
     map: &Map,
     transaction: &Transaction,
     keys: Vec<Key>,
@@ -114,6 +115,7 @@ async fn snapshot<R: Router + 'static>(
                 return Err(reads_too_much());
             }
             let outputs: Vec<_> = items.into_iter().map(Done::Got).collect();
+            activity::count_results(visit, &transaction.then, &outputs);
             let written = write(transaction, true, Some(&outputs), Vec::new());
             Ok(Some(content("application/json", edge.resources.memory.hold(written)?)))
         }

@@ -82,7 +82,8 @@ fn change_text(change: &Change, values: bool) -> Box<[u8]> {
     match &change.effect {
         Effect::Put { version, value, ttl_ms } => {
             let (value, value_base64) = if values { text::encode(value) } else { (None, None) };
-            let item = Item { key, key_base64, version: *version, ttl_ms: *ttl_ms, value, value_base64 };
+            let item =
+                Item { key, key_base64, version: *version, ttl_ms: *ttl_ms, value_bytes: None, value, value_base64 };
             write_lines(&mut lines, EventName::Put, &item);
         }
         Effect::Delete { version, is_expired } => {

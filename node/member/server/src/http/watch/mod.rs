@@ -14,6 +14,7 @@
 //! - If the store stops being the primary, a watch first sends the acknowledged writes, unless that takes over ten seconds.
 
 pub(super) mod access;
+mod activity;
 pub(super) mod cors;
 mod events;
 mod feeding;
@@ -21,6 +22,7 @@ mod request;
 mod session;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::watch::{ResetReason, Start};
@@ -30,10 +32,11 @@ use http::request::Parts;
 
 use self::access::Access;
 use self::request::WatchRequest;
-use self::session::Session;
-use super::admission::caller::Caller;
+use self::session::{Output, Session};
 use super::admission::gate::Gate;
+use super::admission::visit::Visit;
 use super::state::edge::Edge;
+use crate::activity::watches::Owner;
 use crate::client_tasks;
 use crate::router::Router;
 
@@ -42,11 +45,11 @@ pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     gate: &Rc<Gate>,
     connection: &Connection,
-    caller: &Caller,
+    visit: &Visit<'_>,
     parts: &Parts,
 ) -> Result<Response, Problem> {
     let request = WatchRequest::read(edge, parts)?;
-    let access = Access::new(request.filter, caller, Rc::clone(gate), &parts.headers)?;
+    let access = Access::new(request.filter, visit.caller(), Rc::clone(gate), &parts.headers)?;
     edge.check_level(WATCH_LEVEL, "a watch").await?;
     let (map, hub) = (edge.map()?, &edge.resources.watches);
     let place = take(&hub.open, "member", "use another member, or give the members more memory")?;
@@ -62,9 +65,15 @@ pub(super) async fn handle<R: Router>(
     let (sink, body) = Sink::new(Patience { places: hub.open.clone(), memory: hub.memory.clone() });
     let feed = feeding::feed(&edge.router, &edge.resources, &map);
     let last_id = event_stream::requested_id(parts).into();
-    let session = Session::new(edge, feed, access, start, last_id, request.progress, sink);
+    let owner = Owner { client: Arc::new(visit.client()), keyspace: None, connection: gate.connection() };
+    let output = Output {
+        listed: edge.resources.open_watches.add(owner, sink.backlog()),
+        sink,
+        meter: visit.meter(&edge.resources),
+    };
+    let session = Session::new(edge, feed, access, start, last_id, request.progress, output);
     session.check_role()?;
-    client_tasks::spawn(session.run(edge.shutdown(), place));
+    client_tasks::spawn(Box::new(session).run(edge.shutdown(), place));
     if let Some(socket) = socket {
         connection.replace_place(socket);
     }

@@ -85,8 +85,7 @@ fn selector(parameter: &'static str, value: &str) -> Result<Selector, Problem> {
         "key" => Selector::exact(Space::Keys, Key::new(bytes).map_err(query::invalid_key)?.bytes().clone()),
         "locks" => Selector::exact(Space::Locks, Name::new(bytes).map_err(query::invalid_lock_name)?.bytes().clone()),
         _ if bytes.len() > MAX_KEY_BYTES => {
-            let fault = format_args!("a prefix has at most {MAX_KEY_BYTES} bytes");
-            return Err(query::invalid(parameter, fault).with("limit", MAX_KEY_BYTES));
+            return Err(query::too_long(parameter, bytes.len(), MAX_KEY_BYTES));
         }
         "prefix" => Selector::prefix(Space::Keys, bytes),
         _ => Selector::prefix(Space::Locks, bytes),

@@ -10,12 +10,15 @@ use annulus_core::map::Map;
 use annulus_core::recovery::Rejection;
 use annulus_core::watch::{Call, Event, EventKind, Next, ResetReason, Start, Watch};
 use annulus_http::{Kind, Problem, Reservation, Sink, event_stream};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::access::Access;
+use super::activity;
 use super::events::{Encoder, reason_name};
 use super::feeding::{STALLED_AFTER_POLLS, TICK, is_leaving};
+use crate::activity::watches::{ENDED, Listed, Names};
+use crate::http::admission::meter::Meter;
 use crate::http::protocol::failure;
 use crate::http::state::edge::Edge;
 use crate::http::state::resources::Resources;
@@ -44,6 +47,7 @@ pub(super) struct Session<R> {
     access: Access,
     progress: Duration,
     sink: Sink,
+    listed: Listed,
     started: Instant,
     /// The client's id, with its scope: that of the last event, or else that of the request.
     last_id: Vec<u8>,
@@ -51,6 +55,14 @@ pub(super) struct Session<R> {
     needs_progress: bool,
     /// Set while a partition of the watch is not a primary.
     closed_since: Option<Instant>,
+    meter: Meter,
+}
+
+/// The body of a watch, and its entry in the member's list.
+pub(super) struct Output {
+    pub(super) sink: Sink,
+    pub(super) listed: Listed,
+    pub(super) meter: Meter,
 }
 
 struct Step {
@@ -65,20 +77,19 @@ struct Step {
 struct Subscription {
     shared: Arc<SharedFeed>,
     watch: Watch,
-    wake: Arc<Notify>,
 }
 
 impl Subscription {
-    fn new(shared: Arc<SharedFeed>, map: &Map, access: &Access, start: Start) -> Self {
-        let wake = Arc::new(Notify::new());
+    fn new(shared: Arc<SharedFeed>, map: &Map, access: &Access, start: Start, listed: &Listed) -> Self {
+        listed.set_names(Names::Filter(Arc::clone(access.filter())));
         let watch = shared.change_filter(|FeedState { feed, sleepers, .. }| {
             let watch = Watch::new(feed, map, Arc::clone(access.filter()), start);
             let at = watch.subscriber().0;
             sleepers.resize_with(sleepers.len().max(at + 1), || None);
-            sleepers[at] = Some(Sleeper { wake: Arc::clone(&wake), progress_at: Instant::now() + 2 * TICK });
+            sleepers[at] = Some(Sleeper { wake: Arc::clone(listed.wake()), progress_at: Instant::now() + 2 * TICK });
             watch
         });
-        Self { shared, watch, wake }
+        Self { shared, watch }
     }
 }
 
@@ -98,11 +109,13 @@ impl<R: Router> Session<R> {
         start: Start,
         last_id: Vec<u8>,
         progress: Duration,
-        sink: Sink,
+        output: Output,
     ) -> Self {
+        let Output { sink, listed, meter } = output;
         let (router, resources) = (Rc::clone(&edge.router), Arc::clone(&edge.resources));
         let needs_progress = !matches!(&start, Start::After(id) if !id.is_in_reset());
-        let subscription = Subscription::new(shared, &router.map().expect("the handler had a map"), &access, start);
+        let subscription =
+            Subscription::new(shared, &router.map().expect("the handler had a map"), &access, start, &listed);
         Self {
             router,
             resources,
@@ -110,10 +123,12 @@ impl<R: Router> Session<R> {
             access,
             progress,
             sink,
+            listed,
             started: Instant::now(),
             last_id,
             needs_progress,
             closed_since: None,
+            meter,
         }
     }
 
@@ -124,8 +139,9 @@ impl<R: Router> Session<R> {
         refusal.map_or(Ok(()), |refusal| Err(failure::of_key(&Reply::Refused(refusal))))
     }
 
-    /// Sends events until the client is gone, the member stops, or the watch can't continue here.
-    pub(super) async fn run(mut self, mut shutdown: watch::Receiver<bool>, _place: Reservation) {
+    /// Sends events until the client is gone, the member stops, or the watch can't continue here. Without the box, the task would
+    /// store the session twice.
+    pub(super) async fn run(mut self: Box<Self>, mut shutdown: watch::Receiver<bool>, _place: Reservation) {
         let sink = self.sink.clone();
         let serving = async {
             let problem = tokio::select! {
@@ -147,7 +163,9 @@ impl<R: Router> Session<R> {
         self.sink.send(event_stream::opening(&self.last_id)).await;
         let _ = self.subscription.shared.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
         loop {
+            self.listed.set_busy();
             self.sink.ready().await;
+            self.listed.start_part();
             let mut events = Vec::new();
             let Step { next, is_due, end } = self.step(&mut events)?;
             if let Some(problem) = end {
@@ -163,11 +181,14 @@ impl<R: Router> Session<R> {
             }
             let rest = rest_after(&events);
             self.send(events).await?;
+            if matches!(next, Next::Idle) {
+                self.listed.set_idle();
+            }
             match next {
                 Next::Continue | Next::Call(_) => {}
                 Next::Pause => sleep(PAUSE).await,
                 Next::Idle if rest >= MIN_REST => sleep(rest).await,
-                Next::Idle => self.subscription.wake.notified().await,
+                Next::Idle => self.listed.wake().notified().await,
             }
         }
     }
@@ -181,9 +202,10 @@ impl<R: Router> Session<R> {
         }
         if self.access.refresh(&self.resources.security, now)? {
             let (shared, start) = (Arc::clone(&self.subscription.shared), Start::Reset(ResetReason::AccessChanged));
-            self.subscription = Subscription::new(shared, &map, &self.access, start);
+            self.subscription = Subscription::new(shared, &map, &self.access, start, &self.listed);
         }
         let mut end = is_leaving(&self.subscription.shared, &self.resources, &map).then(stopping);
+        end = end.or_else(|| self.listed.is_ended().then(|| Problem::temporary(Kind::WatchEnded, ENDED)));
         let Subscription { shared, watch, .. } = &mut self.subscription;
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
         let refusal = watch.refusal(feed);
@@ -242,6 +264,7 @@ impl<R: Router> Session<R> {
         }
         self.needs_progress &= !events.iter().any(|event| matches!(event.kind, EventKind::Progress));
         let parts = self.encoder().parts(&events)?;
+        activity::count(&self.meter, &events, self.access.filter().values);
         // The values must not stay in memory while a slow client reads.
         drop(events);
         let shared = &self.subscription.shared;

@@ -142,7 +142,7 @@ fn put(key: &str, bytes: usize) -> Operation {
 }
 
 fn scan() -> Operation {
-    let scan = Scan { prefix: Bytes::new(), after: None, limit: 10, values: false, txns: None };
+    let scan = Scan { prefix: Bytes::new(), after: None, limit: 10, values: false, sizes: false, txns: None };
     Operation::Scan { scan, consistency: Consistency::Stale }
 }
 

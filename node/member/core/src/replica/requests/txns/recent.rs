@@ -107,7 +107,7 @@ mod tests {
     }
 
     fn scan(prefix: &'static str, after: Option<&'static str>) -> Scan {
-        Scan { prefix: prefix.into(), after: after.map(Bytes::from), limit: 1, values: false, txns: None }
+        Scan { prefix: prefix.into(), after: after.map(Bytes::from), limit: 1, values: false, sizes: false, txns: None }
     }
 
     #[test]

@@ -78,7 +78,7 @@ mod tests {
 
     fn scan(prefix: &'static str, pause_ms: u64) -> Scan {
         let txns = Some(TxnQuery { pause_us: pause_ms * 1000, ..TxnQuery::default() });
-        Scan { prefix: prefix.into(), after: None, limit: 1, values: false, txns }
+        Scan { prefix: prefix.into(), after: None, limit: 1, values: false, sizes: false, txns }
     }
 
     fn prepare(action: Action) -> Prepare {

@@ -121,7 +121,7 @@ impl<R: Router> Candidate<R> {
     async fn wait(&self, revision: i64) -> Result<Option<ResponseHeader>, Status> {
         loop {
             let request = if_created_at(&self.key, revision, self.queue.last_before(revision));
-            let Outcome { header, succeeded, found } = run(&self.call, request).await?;
+            let Outcome { header, succeeded, found, .. } = run(&self.call, request).await?;
             let Some(earlier) = found.map(|earlier| Bytes::copy_from_slice(&earlier.key)) else {
                 return Ok(header.filter(|_| succeeded));
             };

@@ -8,7 +8,9 @@ use annulus_etcd::{Code, Status};
 use annulus_http::Response;
 use bytes::Bytes;
 
-use super::operations::{Queue, delete, if_created_at, lease_or_new, put, run, watch_after};
+use super::operations::{Queue, delete, if_created_at, lease_or_new, put, release, run, watch_after};
+use crate::activity::watches::{Listed, Names};
+use crate::http::admission::visit::Visit;
 use crate::http::etcd::call::Call;
 use crate::http::etcd::responses::{self, Responses};
 use crate::http::etcd::watch::encoder::FREE_BYTES;
@@ -25,9 +27,14 @@ pub(super) async fn proclaim<R: Router>(call: &Call<R>, request: ProclaimRequest
     call.respond(&HeaderResponse { header: outcome.header })
 }
 
-pub(super) async fn resign<R: Router>(call: &Call<R>, request: ResignRequest) -> Result<Response, Status> {
+pub(super) async fn resign<R: Router>(
+    call: &Call<R>,
+    visit: &Visit<'_>,
+    request: ResignRequest,
+) -> Result<Response, Status> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or_else(missing_leader)?;
-    call.respond(&HeaderResponse { header: run(call, if_created_at(&key, rev, delete(&key))).await?.header })
+    let outcome = release(call, visit, &key, if_created_at(&key, rev, delete(&key))).await?;
+    call.respond(&HeaderResponse { header: outcome.header })
 }
 
 pub(super) async fn leader<R: Router>(call: &Call<R>, request: LeaderRequest) -> Result<Response, Status> {
@@ -38,10 +45,13 @@ pub(super) async fn leader<R: Router>(call: &Call<R>, request: LeaderRequest) ->
 /// Streams each value of the current leader, and then those of the next one.
 pub(super) fn observe<R: Router>(call: Call<R>, request: &LeaderRequest) -> Result<Response, Status> {
     let queue = Queue::new(&request.name)?;
-    responses::stream(&call.clone(), |responses| async move {
+    let names = Names::Election(Bytes::copy_from_slice(&request.name));
+    responses::watch(&call.clone(), |responses, listed| async move {
+        listed.set_names(names);
         loop {
+            listed.set_idle();
             let leader = await_leader(&call, &queue).await?;
-            follow(&call, leader, &responses).await?;
+            follow(&call, leader, &responses, &listed).await?;
         }
     })
 }
@@ -66,18 +76,27 @@ async fn await_leader<R: Router>(call: &Call<R>, queue: &Queue) -> Result<Leader
 }
 
 /// Sends the values of a leader until its key is deleted, or the history is compacted.
-async fn follow<R: Router>(call: &Call<R>, leader: LeaderResponse, responses: &Responses) -> Result<(), Status> {
+async fn follow<R: Router>(
+    call: &Call<R>,
+    leader: LeaderResponse,
+    responses: &Responses,
+    listed: &Listed,
+) -> Result<(), Status> {
     let range = leader.kv.as_ref().map(|leader| KeyRange::single(Bytes::copy_from_slice(&leader.key)));
     let header = leader.header.clone();
+    listed.set_busy();
     send(call, leader, responses).await?;
+    listed.set_idle();
     let mut watch = watch_after(call, header, range).await?;
     while let Some(events) = watch.events().await? {
+        listed.set_busy();
         for event in events {
             if !event.item.head.exists() {
                 return Ok(());
             }
             send(call, response_of(&watch, event), responses).await?;
         }
+        listed.set_idle();
     }
     Ok(())
 }

@@ -20,14 +20,16 @@ use annulus_etcd::{Method, Status};
 use annulus_http::Response;
 
 use self::candidate::{Candidate, Won};
-use self::operations::{delete, run};
+use self::operations::{delete, release};
 use super::call::Call;
 use super::requests::Requests;
+use crate::http::admission::visit::Visit;
 use crate::router::Router;
 
 /// Serves a call of either service.
 pub(super) async fn handle<R: Router>(
     call: Call<R>,
+    visit: &Visit<'_>,
     method: Method,
     mut requests: Requests,
 ) -> Result<Response, Status> {
@@ -39,8 +41,8 @@ pub(super) async fn handle<R: Router>(
         }
         Method::Unlock => {
             let UnlockRequest { key } = requests.only().await?;
-            let response = run(&call, TxnRequest { success: vec![delete(&key)], ..TxnRequest::default() }).await?;
-            call.respond(&HeaderResponse { header: response.header })
+            let request = TxnRequest { success: vec![delete(&key)], ..TxnRequest::default() };
+            call.respond(&HeaderResponse { header: release(&call, visit, &key, request).await?.header })
         }
         Method::Campaign => {
             let CampaignRequest { name, lease, value } = requests.only().await?;
@@ -50,7 +52,7 @@ pub(super) async fn handle<R: Router>(
             call.respond(&CampaignResponse { header: entered, leader })
         }
         Method::Proclaim => election::proclaim(&call, requests.only().await?).await,
-        Method::Resign => election::resign(&call, requests.only().await?).await,
+        Method::Resign => election::resign(&call, visit, requests.only().await?).await,
         Method::Leader => election::leader(&call, requests.only().await?).await,
         _ => election::observe(call, &requests.only().await?),
     }

@@ -1,13 +1,17 @@
 //! The reads, writes and watches of which locks and elections consist.
 
+use annulus_api::activity::AuditAction;
 use annulus_core::keyspace_watch::{Create, Request};
-use annulus_core::partition::keyspace::{Command, Failure, KeyRange, LeaseId};
+use annulus_core::partition::keyspace::{Failure, KeyRange, LeaseId};
 use annulus_etcd::messages::{
     Compare, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
 use annulus_etcd::{Code, Status, check_key, key_range};
 use bytes::Bytes;
 
+use crate::http::admission::audited::Audited;
+use crate::http::admission::visit::Visit;
+use crate::http::etcd::activity::may_have_written;
 use crate::http::etcd::call::Call;
 use crate::http::etcd::watch::subscription::Subscription;
 use crate::http::etcd::{kv, lease};
@@ -91,6 +95,7 @@ pub(super) struct Outcome {
     pub(super) header: Option<ResponseHeader>,
     pub(super) succeeded: bool,
     pub(super) found: Option<KeyValue>,
+    has_deleted: bool,
 }
 
 /// Runs a transaction. In these services, etcd reports the errors of keys and leases with the code `Unknown`.
@@ -100,7 +105,24 @@ pub(super) async fn run<R: Router>(call: &Call<R>, request: TxnRequest) -> Resul
             let is_of_keys = [Status::LEASE_NOT_FOUND, Status::EMPTY_KEY, Status::NO_SPACE].contains(&status);
             if is_of_keys { Status { code: Code::Unknown, ..status } } else { status }
         })?;
-    Ok(Outcome { header, succeeded, found: responses.pop().and_then(|last| last.response_range?.kvs.pop()) })
+    let last = responses.pop().unwrap_or_default();
+    let has_deleted = last.response_delete_range.is_some_and(|response| response.deleted > 0);
+    Ok(Outcome { header, succeeded, found: last.response_range.and_then(|mut range| range.kvs.pop()), has_deleted })
+}
+
+/// Runs a transaction that may delete this key, and audits that.
+pub(super) async fn release<R: Router>(
+    call: &Call<R>,
+    visit: &Visit<'_>,
+    key: &[u8],
+    request: TxnRequest,
+) -> Result<Outcome, Status> {
+    let audited = Audited::of_key(visit, AuditAction::Delete, key);
+    let result = run(call, request).await;
+    if !result.as_ref().is_err_and(may_have_written) {
+        audited.applied(|_| result.as_ref().is_ok_and(|outcome| outcome.has_deleted));
+    }
+    result
 }
 
 /// Returns the lease of a request, or else a new one.
@@ -109,7 +131,7 @@ pub(super) async fn lease_or_new<R: Router>(call: &Call<R>, requested: LeaseId) 
         return Ok(requested);
     }
     let lease = lease::random_id();
-    call.write(Command::Grant { lease, ttl_ms: DEFAULT_TTL_MS }).await.map(|_| lease)
+    lease::create(call, lease, DEFAULT_TTL_MS).await.map(|_| lease)
 }
 
 /// Watches the changes after the read that has returned `header`.

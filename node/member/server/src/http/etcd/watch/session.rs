@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use annulus_core::keyspace_watch::{self, Create, Next, Rejection, Request};
+use annulus_core::keyspace_watch::{Create, Next, Rejection, Request, Response as Output, WatchId};
 use annulus_etcd::messages::{NO_DELETE, NO_PUT, WatchCreateRequest, WatchRequest};
 use annulus_etcd::{Status, key_range};
 use annulus_http::{Reservation, Response};
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http::HeaderMap;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::encoder::{BatchHeaders, Encoder, status_of};
 use super::subscription::{PAUSE, Subscription};
+use crate::activity::watches::{Listed, MIN_LAG_MS};
+use crate::http::etcd::activity;
 use crate::http::etcd::call::Call;
 use crate::http::etcd::requests::Requests;
 use crate::http::etcd::responses::{self, Responses};
@@ -22,6 +24,8 @@ use crate::router::Router;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of steps, and of requests, before other tasks get a turn.
 const MAX_STEPS: usize = 64;
+/// Interval at which a stream that lags updates its entry in the member's list.
+const DESCRIBE_INTERVAL: Duration = Duration::from_millis(MIN_LAG_MS / 2);
 
 struct Session<R> {
     subscription: Subscription<R>,
@@ -33,6 +37,11 @@ struct Session<R> {
     /// The size of the events for which the encoder had no memory.
     deferred_bytes: usize,
     tick_at: Instant,
+    /// The first watch that has events in the last part, and their first revision.
+    unsent: Option<(WatchId, u64)>,
+    /// Whether a watch was created or has ended since the member's list was updated.
+    is_list_outdated: bool,
+    describe_at: Instant,
 }
 
 /// Starts a stream of watches.
@@ -49,31 +58,54 @@ pub(crate) async fn handle<R: Router>(
         places: None,
         deferred_bytes: 0,
         tick_at: Instant::now() + PROGRESS_INTERVAL,
+        unsent: None,
+        is_list_outdated: true,
+        describe_at: Instant::now() + DESCRIBE_INTERVAL,
     };
     // If the first request has already arrived and is invalid, its error gets an HTTP status.
     session.receive().await?;
-    responses::stream(&call, |responses| async move { session.run(&responses).await })
+    responses::watch(&call, |responses, listed| async move { session.run(&responses, &listed).await })
 }
 
 impl<R: Router> Session<R> {
-    async fn run(&mut self, responses: &Responses) -> Result<(), Status> {
+    async fn run(&mut self, responses: &Responses, listed: &Listed) -> Result<(), Status> {
         loop {
             self.receive().await?;
             let next = self.encode()?;
-            if let Some(part) = self.encoder.take(matches!(next, Next::Call(_))) {
-                responses.send_start(part, self.encoder.following_bytes()).await?;
-                responses.ready().await;
+            if std::mem::take(&mut self.is_list_outdated) {
+                listed.set_names(self.subscription.describe(None, false));
             }
+            if let Some(part) = self.encoder.take(matches!(next, Next::Call(_))) {
+                listed.start_part();
+                responses.send_start(part, self.encoder.following_bytes()).await?;
+                while timeout_at(self.describe_at, responses.ready()).await.is_err() {
+                    self.describe_lag(listed);
+                }
+            } else if !matches!(next, Next::Idle) && self.describe_at <= Instant::now() {
+                self.describe_lag(listed);
+            }
+            self.unsent = None;
             match next {
                 Next::Send(_) | Next::Continue => tokio::task::yield_now().await,
                 // Boxed, because an idle stream does not need this memory.
                 Next::Call(call) => Box::pin(self.subscription.send(call)).await,
                 Next::Idle if let Err(status) = self.subscription.check_role() => return Err(status),
                 Next::Pause => self.pause().await,
-                Next::Idle => self.wait().await?,
+                Next::Idle => {
+                    listed.set_idle();
+                    self.wait().await?;
+                    listed.set_busy();
+                    self.describe_at = Instant::now() + DESCRIBE_INTERVAL;
+                }
                 Next::End(ending) => return Err(status_of(ending)),
             }
         }
+    }
+
+    fn describe_lag(&mut self, listed: &Listed) {
+        listed.set_names(self.subscription.describe(self.unsent, true));
+        // The order changes little during a long lag, and a stream can have thousands of watches.
+        self.describe_at = Instant::now() + (listed.lag() / 2).clamp(DESCRIBE_INTERVAL, PROGRESS_INTERVAL);
     }
 
     /// Passes the requests that have arrived to the stream, without waiting.
@@ -112,7 +144,7 @@ impl<R: Router> Session<R> {
 
     /// Encodes responses until the part is full, or the stream needs another action.
     fn encode(&mut self) -> Result<Next, Status> {
-        let Self { subscription, encoder, places, deferred_bytes, tick_at, .. } = self;
+        let Self { subscription, encoder, places, deferred_bytes, tick_at, unsent, is_list_outdated, .. } = self;
         subscription.check()?;
         if *tick_at <= Instant::now() {
             *tick_at = Instant::now() + PROGRESS_INTERVAL;
@@ -129,8 +161,18 @@ impl<R: Router> Session<R> {
                 next => return Ok(next),
             };
             let metrics = &subscription.call.edge.resources.metrics.watches;
-            if matches!(response, keyspace_watch::Response::Compacted { .. }) {
+            if matches!(response, Output::Compacted { .. }) {
                 metrics.count_reset("compacted");
+            }
+            subscription.call.meter.iter().for_each(|meter| activity::count_events(meter, &response));
+            match &response {
+                Output::Events { watch, events, .. } | Output::Part { watch, events, .. } => {
+                    *unsent = unsent.or(events.first().map(|event| (*watch, event.item.head.position.revision)));
+                }
+                Output::Progress { .. } | Output::Rejected { .. } => {}
+                Output::Created { .. } | Output::Cancelled { .. } | Output::Compacted { .. } => {
+                    *is_list_outdated = true
+                }
             }
             metrics.events.inc_by(encoder.push(subscription.header(0), response)? as u64);
             places.iter_mut().for_each(|places| places.shrink_to(subscription.stream.places()));

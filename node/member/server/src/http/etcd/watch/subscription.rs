@@ -1,9 +1,10 @@
 //! Connects the core's state machine of one stream to its feed and to the router.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_core::keyspace_watch::{self, Next, Pass, Response, Stream};
+use annulus_core::keyspace_watch::{self, Next, Pass, Response, Stream, WatchId};
 use annulus_core::lane::Reply;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{Event, Header, Read};
@@ -14,6 +15,7 @@ use annulus_types::keyspace::MAX_REQUEST_BYTES;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::activity::watches::{MAX_NAMES, Names, Ranges};
 use crate::http::etcd::call::Call;
 use crate::http::etcd::errors;
 use crate::http::state::keyspace_feeds::{BATCH_BYTES, SharedFeed, map_of, send};
@@ -81,6 +83,26 @@ impl<R: Router> Subscription<R> {
                 Next::Idle => self.wake.notified().await,
             }
         }
+    }
+
+    /// Describes the watches for the member's list. `unsent` is the first watch in the last part, with its first revision.
+    pub(super) fn describe(&self, unsent: Option<(WatchId, u64)>, with_unread: bool) -> Names {
+        let (feed, stream) = (self.shared.feed.borrow(), &self.stream);
+        let mut behind = Vec::from_iter(unsent.into_iter().chain(stream.unread(&feed).take_while(|_| with_unread)));
+        behind.sort_unstable_by_key(|(_, revision)| *revision);
+        let mut first = Vec::new();
+        for watch in behind.iter().map(|(watch, _)| *watch).chain(stream.watches()) {
+            if first.len() == MAX_NAMES {
+                break;
+            }
+            first.extend((!first.contains(&watch)).then_some(watch));
+        }
+        Names::Ranges(Ranges {
+            first: first.into_iter().filter_map(|watch| stream.range(&feed, watch).cloned()).collect(),
+            count: stream.watches().len(),
+            oldest_unsent: behind.first().map(|(_, revision)| *revision),
+            newest: Arc::clone(&self.shared.revision),
+        })
     }
 
     /// Checks that the stream may continue on this member.

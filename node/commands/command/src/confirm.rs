@@ -2,10 +2,10 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use annulus_command::exit::Failure;
+use crate::exit::Failure;
 
 /// Prompts for confirmation. Without a terminal, `--yes` is required, and the error ends with `unchanged`.
-pub(crate) fn confirmed(question: &str, unchanged: &str) -> Result<bool, Failure> {
+pub fn confirmed(question: &str, unchanged: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage(format!("{question} Add --yes to confirm without a terminal. {unchanged}")));
     }
