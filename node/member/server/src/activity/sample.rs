@@ -8,6 +8,7 @@
 //!   expected value of each sum is the true one, also for a request that becomes large after its first names.
 //! - While the weight is 0, nothing is allocated.
 
+use std::borrow::Cow;
 use std::iter::Sum;
 use std::sync::Arc;
 use std::time::Instant;
@@ -146,8 +147,11 @@ impl Sample {
         let requests = self.requests();
         let load = Load { requests, writes: if is_write { requests } else { 0.0 }, ..self.total };
         let Origin { client, keyspace } = origin;
-        let anonymous = || Vec::from_iter(client.address.iter().chain(&client.agent).map(String::as_str)).join(" ");
-        let subject = client.subject.clone().unwrap_or_else(anonymous);
+        let subject: Cow<'_, str> =
+            match (client.subject.as_deref(), client.address.as_deref(), client.agent.as_deref()) {
+                (None, Some(address), Some(agent)) => [address, agent].join(" ").into(),
+                (subject, address, agent) => subject.or(address).or(agent).unwrap_or_default().into(),
+            };
         self.names.push((List::Subjects, Name::new(None, subject.as_bytes()), load));
         self.names.extend(keyspace.as_ref().map(|name| (List::Keyspaces, Name::new(None, name.as_bytes()), load)));
         top.count(now, requests, client, self.names);

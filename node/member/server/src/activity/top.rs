@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 use std::ops::AddAssign;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -33,7 +34,7 @@ pub(crate) enum List {
 }
 
 /// A name in one of the lists.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     keyspace: Option<Box<str>>,
     bytes: Box<[u8]>,
@@ -91,11 +92,22 @@ impl Name {
     }
 }
 
+/// Leaves out the lengths and the flag, which would double the time for a short name.
+impl Hash for Name {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        if let Some(keyspace) = &self.keyspace {
+            keyspace.hash(state);
+        }
+        state.write(&self.bytes);
+    }
+}
+
 /// Returns the start of a name. It does not end within a character, so that text stays text.
 pub(crate) fn truncated(name: &[u8]) -> &[u8] {
-    let end =
-        str::from_utf8(name).map_or(name.len().min(MAX_NAME_BYTES), |text| text.floor_char_boundary(MAX_NAME_BYTES));
-    &name[..end]
+    if name.len() <= MAX_NAME_BYTES {
+        return name;
+    }
+    &name[..str::from_utf8(name).map_or(MAX_NAME_BYTES, |text| text.floor_char_boundary(MAX_NAME_BYTES))]
 }
 
 impl Load {
@@ -120,16 +132,17 @@ impl AddAssign for Load {
 }
 
 impl Vote {
-    fn add(&mut self, other: Self) {
-        self.lead += if self.client == other.client { other.lead } else { -other.lead };
+    fn add(&mut self, client: Option<&Arc<Client>>, count: f64) {
+        self.lead += if self.client.as_ref() == client { count } else { -count };
         if self.lead < 0.0 || self.client.is_none() {
-            (self.client, self.lead) = (other.client, self.lead.abs());
+            (self.client, self.lead) = (client.cloned(), self.lead.abs());
         }
     }
 }
 
 impl Tables {
-    fn add(&mut self, list: usize, name: Name, row: Row) {
+    /// Adds the load of a name, and returns its votes.
+    fn add(&mut self, list: usize, name: Name, load: Load) -> &mut [Vote; TopSort::ALL.len()] {
         let rows = &mut self.rows[list];
         if rows.len() >= MAX_ROWS && !rows.contains_key(&name) {
             let mut all = Vec::from_iter(rows.drain());
@@ -139,8 +152,8 @@ impl Tables {
             }
         }
         let sum = rows.entry(name).or_default();
-        sum.load += row.load;
-        sum.votes.iter_mut().zip(row.votes).for_each(|(sum, vote)| sum.add(vote));
+        sum.load += load;
+        &mut sum.votes
     }
 
     /// Adds the rates of one member, which has reported them in this order.
@@ -155,10 +168,9 @@ impl Tables {
                     bytes: row.bytes_per_second,
                     keys: row.keys_per_second,
                 };
-                let mut added = Row { load, ..Row::default() };
-                added.votes[sort as usize] =
-                    Vote { client: row.client.map(Arc::new), lead: row.client_min_per_second.unwrap_or_default() };
-                self.add(list, Name { keyspace, bytes, is_truncated: row.truncated }, added);
+                let votes = self.add(list, Name { keyspace, bytes, is_truncated: row.truncated }, load);
+                let lead = row.client_min_per_second.unwrap_or_default();
+                votes[sort as usize].add(row.client.map(Arc::new).as_ref(), lead);
             }
         }
     }
@@ -200,8 +212,9 @@ impl Windows {
         state.advance(now);
         state.current.requests += requests;
         for (list, name, load) in names {
-            let vote = |at: usize| Vote { client: Some(Arc::clone(client)), lead: load.of(TopSort::ALL[at]) };
-            state.current.add(list as usize, name, Row { load, votes: std::array::from_fn(vote) });
+            for (vote, sort) in state.current.add(list as usize, name, load).iter_mut().zip(TopSort::ALL) {
+                vote.add(Some(client), load.of(*sort));
+            }
         }
     }
 
@@ -219,7 +232,11 @@ impl Windows {
         };
         sum.requests += current.requests;
         for (list, rows) in current.rows.into_iter().enumerate() {
-            rows.into_iter().for_each(|(name, row)| sum.add(list, name, row));
+            for (name, row) in rows {
+                for (vote, other) in sum.add(list, name, row.load).iter_mut().zip(row.votes) {
+                    vote.add(other.client.as_ref(), other.lead);
+                }
+            }
         }
         sum.report(now.saturating_duration_since(since).as_secs_f64().max(1.0), limit, sort)
     }

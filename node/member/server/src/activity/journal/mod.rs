@@ -19,7 +19,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use annulus_api::overview::RecentRequests;
-use annulus_api::timeline::{Event, EventKind, SeenRevision};
+use annulus_api::timeline::{Event, EventKind, MAX_SINCE, SeenRevision};
 use crossbeam_channel::Sender;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -28,9 +28,7 @@ use self::load::{SAMPLE_MS, Sample, Slice};
 use self::revision_times::{KeyspaceId, RevisionTimes};
 use super::line_files::LineFiles;
 
-/// The time for which samples are kept.
-pub(crate) const KEPT: Duration = annulus_api::timeline::MAX_SINCE;
-const MAX_SAMPLES: usize = (KEPT.as_secs() * 1000 / SAMPLE_MS) as usize;
+const MAX_SAMPLES: usize = (MAX_SINCE.as_secs() * 1000 / SAMPLE_MS) as usize;
 const MAX_EVENTS: usize = 2048;
 const RECENT_STARTS_MS: u64 = 600_000;
 const FILE_BYTES: u64 = 2 << 20;

@@ -156,7 +156,7 @@ impl<'a> Visit<'a> {
         Client::clone(&self.shared_client())
     }
 
-    fn shared_client(&self) -> Arc<Client> {
+    pub(crate) fn shared_client(&self) -> Arc<Client> {
         let subject = self.identity.get().and_then(|(caller, _)| caller.subject());
         self.last_client.get(subject, self.source, self.parts.headers.get(USER_AGENT).map(HeaderValue::as_bytes))
     }

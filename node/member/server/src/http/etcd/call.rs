@@ -148,8 +148,8 @@ impl<R: Router> Call<R> {
     }
 
     /// Names the client, for the lists of watches and leases.
-    pub(super) fn with_client(self, client: Client) -> Self {
-        Self { client: Some(Arc::new(client)), ..self }
+    pub(super) fn with_client(self, client: Arc<Client>) -> Self {
+        Self { client: Some(client), ..self }
     }
 
     /// Describes the sender of a stream.

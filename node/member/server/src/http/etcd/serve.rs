@@ -108,7 +108,7 @@ impl<R: Router> Received<'_, R> {
             exchange.take_turn().await;
             return kv::handle(&call, self.visit, method, &mut requests, exchange).await;
         }
-        let mut call = call.with_client(self.visit.client());
+        let mut call = call.with_client(self.visit.shared_client());
         let limit = if method == Method::KeepAlive { SMALL_BODY_BYTES } else { MAX_JSON_BYTES };
         let mut requests = self.requests(limit).await?;
         // The long calls have small responses, and a limit of their own.

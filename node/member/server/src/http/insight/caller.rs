@@ -6,8 +6,7 @@ use annulus_http::response::content;
 use annulus_http::{Problem, Response};
 use bytes::Bytes;
 
-use super::ending::is_admin;
-use super::view::View;
+use super::view::{View, is_admin};
 use crate::http::protocol::json::to_json;
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;

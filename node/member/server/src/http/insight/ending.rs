@@ -11,16 +11,14 @@ use super::gather::ask;
 use super::keyspace_reader::{Reader, hex};
 use super::leases::parse_id;
 use super::question::Question;
-use super::view::View;
+use super::view::{View, is_admin};
 use crate::activity::leases::Use;
 use crate::activity::watches::{self, Ending};
-use crate::http::admission::caller::Caller;
 use crate::http::admission::revocation;
 use crate::http::admission::visit::Visit;
 use crate::http::protocol::json::respond;
 use crate::http::protocol::query;
 use crate::http::state::edge::Edge;
-use crate::http::state::port::Port;
 use crate::router::Router;
 use crate::security::audit::{Action, Ended};
 
@@ -106,7 +104,7 @@ async fn delete_lease<R: Router>(reader: &Reader<'_, R>, visit: &Visit<'_>, id: 
         Err(Failure::LeaseNotFound) => return Err(lease_not_found(&reader.name, id)),
         result => return Err(reader.problem(result.err())),
     };
-    visit.resources.lease_clients.note(&reader.name, response.header.id, &visit.client().into(), [(id, Use::Revoke)]);
+    visit.resources.lease_clients.note(&reader.name, response.header.id, &visit.shared_client(), [(id, Use::Revoke)]);
     let Some(state) = outcome.unfinished(&response.header) else { return Ok(()) };
     if reader.read(Read::Await(state)).await.is_ok_and(|response| response.result.is_ok()) {
         return Ok(());
@@ -121,11 +119,6 @@ fn start_audit<'a, R>(edge: &'a Edge<R>, visit: &'a Visit<'_>) -> Action<'a> {
     let mut action = edge.resources.security.audit.action(visit.event());
     action.is_open = !is_admin(edge, visit.caller());
     action
-}
-
-/// Whether the caller may end everything. The client port of an open store serves only `/v1` and `default` to all callers.
-pub(super) fn is_admin<R>(edge: &Edge<R>, caller: &Caller) -> bool {
-    caller.is_admin() || edge.port == Port::Admin && caller.is_unrestricted()
 }
 
 fn forbidden(visit: &Visit<'_>, action: &str) -> Problem {

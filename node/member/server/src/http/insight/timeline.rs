@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use annulus_api::plan::ChangeReason;
-use annulus_api::timeline::{Event, EventKind, Timeline};
+use annulus_api::timeline::{Event, EventKind, MAX_SINCE, Timeline};
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::{Map, Member};
@@ -16,7 +16,7 @@ use super::gather::{QUICK, ask_each};
 use super::question::Question;
 use super::view::View;
 use crate::activity::journal::load::{self, SAMPLE_MS};
-use crate::activity::journal::{Excerpt, KEPT, Span};
+use crate::activity::journal::{Excerpt, Span};
 use crate::http::admin::history::describe;
 use crate::http::protocol::json::to_json;
 use crate::http::protocol::query;
@@ -38,7 +38,7 @@ pub(super) async fn handle<R: Router>(
 ) -> Result<Response, Problem> {
     let [since, step, member, limit] = query::parameters(query, ["since", "step", "member", "limit"])?;
     let millis = |name, value: Option<&str>, default| {
-        let time = value.map_or(Ok(default), |value| query::duration(name, value, KEPT));
+        let time = value.map_or(Ok(default), |value| query::duration(name, value, MAX_SINCE));
         time.map(|time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     };
     let since_ms = millis("since", since, DEFAULT_SINCE)?;

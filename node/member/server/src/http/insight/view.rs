@@ -13,7 +13,14 @@ use bytes::Bytes;
 use crate::http::admission::caller::Caller;
 use crate::http::admission::visit::Visit;
 use crate::http::protocol::query;
+use crate::http::state::edge::Edge;
+use crate::http::state::port::Port;
 use crate::security::InEffect;
+
+/// Whether the caller may end everything. The client port of an open store serves only `/v1` and `default` to all callers.
+pub(super) fn is_admin<R>(edge: &Edge<R>, caller: &Caller) -> bool {
+    caller.is_admin() || edge.port == Port::Admin && caller.is_unrestricted()
+}
 
 /// The rights of a caller.
 pub(super) struct View<'a> {

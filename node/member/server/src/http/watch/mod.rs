@@ -22,7 +22,6 @@ mod request;
 mod session;
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::watch::{ResetReason, Start};
@@ -65,7 +64,7 @@ pub(super) async fn handle<R: Router>(
     let (sink, body) = Sink::new(Patience { places: hub.open.clone(), memory: hub.memory.clone() });
     let feed = feeding::feed(&edge.router, &edge.resources, &map);
     let last_id = event_stream::requested_id(parts).into();
-    let owner = Owner { client: Arc::new(visit.client()), keyspace: None, connection: gate.connection() };
+    let owner = Owner { client: visit.shared_client(), keyspace: None, connection: gate.connection() };
     let output = Output {
         listed: edge.resources.open_watches.add(owner, sink.backlog()),
         sink,
