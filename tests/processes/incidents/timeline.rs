@@ -117,3 +117,14 @@ async fn the_times_of_revisions_survive_a_change_of_the_leader_but_not_a_new_key
     let revisions: Revisions = serde_json::from_value(until_reported(&mut member, PATH, |_| true).await).unwrap();
     assert_eq!(revisions.at(deleted_ms - 1), None);
 }
+
+#[tokio::test]
+async fn only_the_deletion_of_a_keyspace_that_existed_is_an_event() {
+    let store = store(&[]).await;
+    shell(&store, 0).run("keyspaces delete default --yes", 0);
+    put(&etcd(&store, 0), "k", "v").await;
+    shell(&store, 0).run("keyspaces delete default --yes", 0);
+    let events = timeline(&store, 0, "").events;
+    let deletions = events.iter().filter(|event| event.message.contains("`default` is deleted"));
+    assert_eq!(deletions.count(), 1, "{events:?}");
+}

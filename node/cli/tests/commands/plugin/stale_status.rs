@@ -99,6 +99,37 @@ async fn a_fault_that_the_operator_has_not_noticed_is_shown_once() {
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["checks"]["faults"], json!([fault]));
 }
 
+/// Serves ready members that give this reply to a request for the store's health.
+async fn with_health(cluster: &Cluster, reply: (u16, Value)) -> Fake {
+    Fake::intercepting(cluster, move |request| match request.path.rsplit_once("/proxy")?.1 {
+        "/admin/v1/status" => Some((200, json!({"ready": true}))),
+        "/v1/health" => Some(reply.clone()),
+        _ => None,
+    })
+    .await
+}
+
+#[tokio::test]
+async fn the_summary_of_the_store_does_not_contradict_a_condition() {
+    let cluster = with_stores(&["demo"]);
+    let health = json!({"verdict": "healthy", "summary": "All is well.", "findings": [], "unchecked": []});
+    let fake = with_health(&cluster, (200, health)).await;
+    let (_, shown, _) = fake.run(&["status"]).await;
+    assert!(shown.contains("\nAll is well.\n"), "{shown}");
+    let condition = json!({"type": "Degraded", "status": "True", "reason": "R", "message": "a pod is pending",
+                           "lastTransitionTime": ago(5)});
+    change_demo(&cluster, &json!({"status": {"conditions": [condition]}}));
+    let (_, shown, _) = fake.run(&["status"]).await;
+    assert!(shown.contains("degraded: a pod is pending") && !shown.contains("All is well."), "{shown}");
+}
+
+#[tokio::test]
+async fn a_health_that_no_member_reports_is_not_checked() {
+    let fake = with_health(&with_stores(&["demo"]), rejection(503, "no route to the pod")).await;
+    let (code, shown, _) = fake.run(&["status"]).await;
+    assert!(code == 0 && shown.contains("\nnot checked: the store's health: "), "{shown}");
+}
+
 #[tokio::test]
 async fn a_check_that_is_forbidden_is_one_line() {
     let fake = Fake::intercepting(&with_stores(&["demo"]), |request| {
