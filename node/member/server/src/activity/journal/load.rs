@@ -180,4 +180,12 @@ mod tests {
             (Some("spread"), Some(70.0))
         );
     }
+
+    #[test]
+    fn the_busiest_client_has_no_higher_rate_than_the_store() {
+        let burst = Sample { busiest: sample(0, "burst", 900).busiest, ..sample(0, "burst", 300) };
+        let period = periods([burst]).remove(0);
+        let busiest = period.busiest.map(|busiest| busiest.requests_per_second);
+        assert_eq!((Some(period.requests_per_second), busiest), (Some(30.0), Some(30.0)));
+    }
 }
