@@ -78,7 +78,7 @@ class ConsoleCase(unittest.TestCase):
             return http.client.HTTPSConnection(host, port, timeout=PATIENCE_SECONDS, context=self.tls)
         return http.client.HTTPConnection(host, port, timeout=PATIENCE_SECONDS)
 
-    def send(self, method: str, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None) -> "Reply":
+    def send(self, method: str, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None) -> Reply:
         """Sends one request to the first member."""
         with closing(self.connect()) as connection:
             connection.request(method, path, body, dict(headers or {}))
@@ -88,7 +88,7 @@ class ConsoleCase(unittest.TestCase):
         reply = self.send("PUT", f"{key_path(key)}?timeout=30s{query}", value, headers)
         self.assertLess(reply.status, 300, reply.body)
 
-    def get(self, key: bytes | str) -> "Reply":
+    def get(self, key: bytes | str) -> Reply:
         return self.send("GET", f"{key_path(key)}?timeout=30s")
 
     def edit(self, text: str) -> None:

@@ -41,7 +41,7 @@ def longest_keys(store: Store, prefix: str) -> list[str]:
     def key_in(partition: int, stem: str) -> str:
         return next(key for number in itertools.count() if store.partition_of(key := f"{stem}{number:08}") == partition)
 
-    return list(map(key_in, [0, 700, 2000, 2000, 2000, 3000, 4000, PARTITIONS - 1], stems))
+    return list(map(key_in, [0, 700, 2000, 2000, 2000, 3000, 4000, PARTITIONS - 1], stems, strict=True))
 
 
 def parse_events(lines: Iterable[bytes]) -> Iterator[Event]:

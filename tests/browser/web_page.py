@@ -30,7 +30,7 @@ class Event:
 
 
 class Handler(BaseHTTPRequestHandler):
-    server: "Site"
+    server: Site
 
     def do_GET(self) -> None:
         self.respond(b"<!doctype html><title>Empty</title>" if self.path == "/empty" else PAGE.read_bytes())

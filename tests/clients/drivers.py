@@ -129,7 +129,7 @@ class Driver:
                 try:
                     reply = json.loads(line)
                     self._calls.pop(reply["n"]).future.set_result(reply)
-                except (ValueError, KeyError, TypeError):
+                except ValueError, KeyError, TypeError:
                     failure = f"the driver has written a line that is not a reply: {line[:300]!r}"
                     break
         with self._lock:

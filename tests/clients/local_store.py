@@ -53,7 +53,7 @@ def send(port: Port, method: str, path: str, body: object = None) -> Response | 
             connection.request(method, path, None if body is None else json.dumps(body))
             received = connection.getresponse()
             response = Response(received.status, received.read())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
     is_temporary = response.status >= 500 or response.status == 429 or b"problems/update-unfinished" in response.body
     return None if is_temporary else response
@@ -130,7 +130,7 @@ class Store:
         self.folder = Path(tempfile.mkdtemp(prefix="annulus-"))
         self.members = [Member(f"node-{number + 1}", self.folder, settings or {}) for number in range(members)]
 
-    def __enter__(self) -> "Store":
+    def __enter__(self) -> Store:
         # After Ctrl-C, unittest runs no cleanups, and a frozen member does not exit.
         atexit.register(self.__exit__)
         try:

@@ -8,15 +8,13 @@ import uuid
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import ExitStack, closing
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from drivers import Driver, selected_clients
 from handles import LONG_MS, Client
 from local_store import Member, Store, environment, send, store_program
 from tcp_proxy import Port, Proxy
 from waiting import in_background, until
-
-T = TypeVar("T")
 
 
 class Group:
@@ -27,7 +25,7 @@ class Group:
         self._step: Future[Any] = Future()
         self._changed = threading.Condition()
 
-    def together(self, action: Callable[[], T]) -> T:
+    def together[T](self, action: Callable[[], T]) -> T:
         with self._changed:
             step: Future[T] = self._step
             self._waiting += 1
@@ -54,11 +52,11 @@ class User:
         self.prefix = f"{client}.{uuid.uuid4().hex[:8]}."
         self.driver, self._store, self._group, self._cleanup = driver, store, group, cleanup
 
-    def together(self, action: Callable[[], T]) -> T:
+    def together[T](self, action: Callable[[], T]) -> T:
         """Waits for the other clients, calls the action of only one of them, and returns its result to all."""
         return self._group.together(action)
 
-    def together_for(self, targets: Iterable[T], action: Callable[[T], None]) -> None:
+    def together_for[T](self, targets: Iterable[T], action: Callable[[T], None]) -> None:
         """Calls an action for each target, as one step of `together`."""
         self.together(lambda: list(map(action, targets)))
 
@@ -111,10 +109,7 @@ class Scenarios(unittest.TestCase):
         return port
 
 
-S = TypeVar("S", bound=Scenarios)
-
-
-def scenario(steps: Callable[[S, User], None]) -> Callable[[S], None]:
+def scenario[S: Scenarios](steps: Callable[[S, User], None]) -> Callable[[S], None]:
     """Converts the steps of one user into a test of all clients."""
 
     def run(case: S, client: str, group: Group) -> None:

@@ -4,9 +4,6 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
-
-T = TypeVar("T")
 
 # Limit for a step whose duration is not under test. It is shorter than the timeouts that the clients get.
 PATIENCE_SECONDS = 40.0
@@ -15,7 +12,7 @@ PROMPT_SECONDS = 10.0
 POLL_SECONDS = 0.05
 
 
-def until(what: str, condition: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
+def until[T](what: str, condition: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
     """Returns the first true result of `condition`."""
     deadline = time.monotonic() + seconds
     while not (result := condition()):
@@ -34,7 +31,7 @@ def throughout(what: str, condition: Callable[[], object], seconds: float) -> No
         time.sleep(4 * POLL_SECONDS)
 
 
-def in_background(function: Callable[[], T]) -> Future[T]:
+def in_background[T](function: Callable[[], T]) -> Future[T]:
     """Calls a function in a thread that does not keep the process alive."""
     future: Future[T] = Future()
 

@@ -12,15 +12,12 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar
 
 from commands import Json, fetch, run, start
 from helm_chart import parse_yaml, plain_rules
 from kubelet import start_network
 from prometheus_server import Prometheus
 from reused import ROOT, store_program, until
-
-T = TypeVar("T")
 
 NAMESPACE = "production"
 # The store of the manual, with TLS and three members.
@@ -111,7 +108,7 @@ class Standalone:
         self._stack.callback(prometheus.process.kill)
         return prometheus
 
-    def until(self, what: str, condition: Callable[[], T | None]) -> T:
+    def until[T](self, what: str, condition: Callable[[], T | None]) -> T:
         """Waits for a condition. A failure has the ends of the logs."""
 
         def attempt() -> T | None:

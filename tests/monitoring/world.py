@@ -8,7 +8,6 @@ import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
-from typing import TypeVar
 
 from cluster import Cluster
 from commands import REQUEST_SECONDS, Json, Reply, fetch, run
@@ -17,8 +16,6 @@ from kubelet import selected
 from metrics_page import Catalog
 from prometheus_server import ChartPrometheus
 from reused import store_program, until
-
-T = TypeVar("T")
 
 # Both stores have the same name, so a query that ignores the namespace returns wrong numbers.
 STORE, SECURE, OPEN = "demo", "shop", "plain"
@@ -90,7 +87,7 @@ class World(Cluster):
         assert self._prometheus
         return self._prometheus
 
-    def until(self, what: str, condition: Callable[[], T | None]) -> T:
+    def until[T](self, what: str, condition: Callable[[], T | None]) -> T:
         """Waits for a condition, and keeps the targets of Prometheus up to date. A failure describes the cluster."""
 
         def attempt() -> T | None:

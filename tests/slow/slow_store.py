@@ -11,13 +11,12 @@ import uuid
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 CLIENT_PORT, ADMIN_PORT, PEER_PORT = 7070, 7071, 7072
 IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 PARTITIONS = 16
 TIMEOUT_S = 2.0
-Found = TypeVar("Found")
 
 
 class RequestError(Exception):
@@ -65,7 +64,7 @@ class Member:
         return False
 
 
-def until(what: str, attempt: Callable[[], Found | None], limit_s: float = 60) -> Found:
+def until[Found](what: str, attempt: Callable[[], Found | None], limit_s: float = 60) -> Found:
     """Repeats an attempt until its result is true."""
     deadline = time.monotonic() + limit_s
     while time.monotonic() < deadline:

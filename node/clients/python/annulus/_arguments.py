@@ -1,15 +1,13 @@
 """Checks of arguments. A wrong type raises `TypeError`, and a wrong value raises `InvalidRequest`. Each error names the argument."""
 
-from __future__ import annotations
-
 import math
 import operator
 import re
-from typing import Literal, SupportsFloat, SupportsIndex, Union
+from typing import Literal, SupportsFloat, SupportsIndex
 
 from ._errors import InvalidRequest
 
-Ttl = Union[float, Literal["keep"], None]
+Ttl = float | Literal["keep"] | None
 """The time to live of a write: seconds, `"keep"` for the previous expiry time, or `None` for a key that does not expire."""
 
 

@@ -1,11 +1,9 @@
 """Batches: independent gets, puts and deletes that share requests."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from . import _arguments
 from ._arguments import Ttl
@@ -17,8 +15,6 @@ from ._retry import Effect, Request, random_name
 from ._wire import Data, key_path
 from ._writes import Writer, delete_request, has_existed, put_request
 
-Self = TypeVar("Self", bound="BatchBuilder")
-
 
 class BatchBuilder:
     """Builds a batch. Each method returns the batch itself."""
@@ -27,18 +23,18 @@ class BatchBuilder:
         self._writer = writer
         self._items: list[tuple[Request, Reader[Any]]] = []
 
-    def get(self: Self, key: Data) -> Self:
+    def get(self, key: Data) -> Self:
         """Reads a key, as `Client.get`."""
         raw = _arguments.filled("key", key)
         self._items.append((Request("GET", key_path(raw), key=raw), functools.partial(read_key, raw)))
         return self
 
-    def put(self: Self, key: Data, value: Data, *, ttl: Ttl = None, if_version: int | None = None, if_absent: bool = False) -> Self:
+    def put(self, key: Data, value: Data, *, ttl: Ttl = None, if_version: int | None = None, if_absent: bool = False) -> Self:
         """Writes a key, as `Client.put`."""
         self._items.append((put_request(key, value, ttl, if_version, if_absent), version_of))
         return self
 
-    def delete(self: Self, key: Data, *, if_version: int | None = None) -> Self:
+    def delete(self, key: Data, *, if_version: int | None = None) -> Self:
         """Deletes a key, as `Client.delete`."""
         self._items.append((delete_request(key, if_version), has_existed))
         return self

@@ -1,7 +1,5 @@
 """One request with the attempts of some items of a batch. It reports each attempt once, as soon as that has ended, and never retries."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import json
@@ -64,12 +62,12 @@ class Flight:
 
     async def _send(self, stop: Flag) -> None:
         members, send, now = self._calls.members, self._calls.transport.send, time.monotonic()
-        messages, limits = zip(*(retry.prepare(self._to, now) for _, retry in self._items))
+        messages, limits = zip(*(retry.prepare(self._to, now) for _, retry in self._items), strict=True)
         limit = max(limits, key=lambda each: each.until)
         limit.stop = stop
         if len(messages) == 1:
             return self._end(0, await members.attempt(self._to, self._open[0].request.key, messages[0], limit, send))
-        items = [to_item(entry.request.key or b"", message) for entry, message in zip(self._open.values(), messages)]
+        items = [to_item(entry.request.key or b"", message) for entry, message in zip(self._open.values(), messages, strict=True)]
         batch = Message("POST", "/v1/batch", {}, json.dumps({"items": items}).encode())
         response = await members.attempt(self._to, None, batch, limit, functools.partial(send, on_part=self._read_lines))
         if response.status in (401, 408, 421, 429) or response.status >= 500:
@@ -86,7 +84,7 @@ class Flight:
             try:
                 place, response = read_line(line)
                 entry = self._open[place]
-            except (ValueError, KeyError, TypeError, AttributeError):
+            except ValueError, KeyError, TypeError, AttributeError:
                 # An invalid line counts as a missing one.
                 continue
             if response is None:

@@ -11,8 +11,6 @@ Each queue has its own limits, so retries never hold back first attempts. Only t
 run in the background, and send it events.
 """
 
-from __future__ import annotations
-
 import functools
 import heapq
 import math

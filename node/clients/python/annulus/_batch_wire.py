@@ -1,7 +1,5 @@
 """Converts single requests into the items of `POST /v1/batch`, and its lines into single responses."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

@@ -1,12 +1,10 @@
 """Runs calls: repeats the attempts of a request until it succeeds, is rejected, or times out."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 import weakref
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from . import _arguments
 from ._credentials import Credentials, File
@@ -19,8 +17,6 @@ from ._retry import Effect, Request, Retry
 from ._runtime import Runtime
 from ._transport import Transport
 
-T = TypeVar("T")
-
 
 class Wait(Protocol):
     """A watch, a follower, a batch, or the wait for a lock."""
@@ -30,9 +26,8 @@ class Wait(Protocol):
 
 
 def note_unknown_outcome(interruption: BaseException) -> None:
-    """Adds a note, which Python 3.11 and newer show. The exception belongs to the program, so its class must stay."""
-    if hasattr(interruption, "add_note"):
-        interruption.add_note("annulus: the outcome of the interrupted write is unknown")
+    """Adds a note. The exception belongs to the program, so its class must stay."""
+    interruption.add_note("annulus: the outcome of the interrupted write is unknown")
 
 
 class Calls:
@@ -77,7 +72,7 @@ class Calls:
         """Checks the argument `timeout` of a call, and applies its default."""
         return self.timeout if timeout is None else _arguments.timeout(timeout)
 
-    async def call(self, request: Request, read: Reader[T], timeout: float | None = None, send: Send | None = None) -> T:
+    async def call[T](self, request: Request, read: Reader[T], timeout: float | None = None, send: Send | None = None) -> T:
         """Sends a request and returns the response as parsed by `read`. `send` replaces `Transport.send`."""
         retry = Retry(request, self.members.directory, self.time_limit(timeout), time.monotonic())
         try:
@@ -89,7 +84,7 @@ class Calls:
                 note_unknown_outcome(interruption)
             raise
 
-    async def _repeat(self, request: Request, retry: Retry, read: Reader[T], send: Send) -> T:
+    async def _repeat[T](self, request: Request, retry: Retry, read: Reader[T], send: Send) -> T:
         stop = request.stop or self._closing
         while not stop.is_set:
             now = time.monotonic()

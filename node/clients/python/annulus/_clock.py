@@ -1,7 +1,5 @@
 """A clock for leases: it includes the time for which the machine was suspended, where the platform has such a clock."""
 
-from __future__ import annotations
-
 import sys
 import time
 

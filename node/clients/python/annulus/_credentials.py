@@ -1,7 +1,5 @@
 """The CA bundle, the client certificate and the token, which are read again when their files change. Errors never contain the token."""
 
-from __future__ import annotations
-
 import base64
 import codecs
 import contextlib
@@ -10,19 +8,15 @@ import re
 import ssl
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Generic, TypeVar, Union
 
 from ._arguments import wrong_type
 from ._errors import InvalidRequest
 from ._signals import raise_if_from_handler
 
-T = TypeVar("T")
-File = Union[str, "os.PathLike[str]", None]
+File = str | os.PathLike[str] | None
 
 CERTIFICATE = re.compile(rb"^-----BEGIN CERTIFICATE-----(.*?)(-----END CERTIFICATE-----|\Z)", re.MULTILINE | re.DOTALL)
 OPENSSL_CERTIFICATE = re.compile(rb"^-----BEGIN (TRUSTED|X509) CERTIFICATE-----", re.MULTILINE)
-PARTIAL_CHAIN = 0x80000
-"""`ssl.VERIFY_X509_PARTIAL_CHAIN`, which Python 3.9 lacks. With it, a CA of the file needs no root above it."""
 
 
 class Credentials:
@@ -44,7 +38,7 @@ class Credentials:
         self.token = _Reloaded(_read_token, token_path) if token_path else None
 
 
-class _Reloaded(Generic[T]):
+class _Reloaded[T]:
     """A value that is read from files. It has no lock, so that it works after a `fork`."""
 
     def __init__(self, read: Callable[..., T], *paths: str) -> None:
@@ -104,9 +98,10 @@ def _read_context(ca: str, cert: str, cert_key: str) -> ssl.SSLContext:
 
 
 def _trust_only(ca: str) -> ssl.SSLContext:
-    """Returns a context that accepts the same CA files as the command line. The default context has stricter rules since Python 3.13."""
+    """Returns a context that accepts the same CA files as the command line. The default context has stricter rules."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.verify_flags |= PARTIAL_CHAIN
+    # A CA of the file needs no root above it.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     content = Path(ca).read_bytes().removeprefix(codecs.BOM_UTF8).replace(b"\r", b"\n")
     blocks = CERTIFICATE.findall(content)
     if OPENSSL_CERTIFICATE.search(content):

@@ -12,8 +12,6 @@ store. So it gets requests only while it is up. Given endpoints need no proof, a
 Threads share a directory without a lock. Its state consists of hints, so a lost update costs at most one attempt.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Addresses of members."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Errors that a program may want to handle differently."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

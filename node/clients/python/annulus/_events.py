@@ -1,11 +1,9 @@
 """The events of a watch, and a parser of server-sent events."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Union
+from typing import Any, NamedTuple
 
 from ._errors import AnnulusError, Holder
 from ._signals import raise_if_from_handler
@@ -76,7 +74,7 @@ class ResetEvent:
     reason: str
 
 
-Event = Union[PutEvent, DeleteEvent, LockEvent, ProgressEvent, ResetEvent]
+Event = PutEvent | DeleteEvent | LockEvent | ProgressEvent | ResetEvent
 """Any event of a watch. A watch can continue after the `id` of each one."""
 
 

@@ -3,8 +3,6 @@
 A page of a listing shows all changes of a transaction or none, which the events of a watch do not. Without a watch, the follower polls.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import math
@@ -92,7 +90,7 @@ class StateSource(Source[dict[str, Item]]):
             await self._open_watch()
             while self._watch is not None and not self._is_outdated and not self.closed.is_set:
                 await self._read_events(self._watch)
-        except (InvalidRequest, Unavailable):
+        except InvalidRequest, Unavailable:
             # The next listing raises the error if it also applies to reads.
             self._disconnect()
             self._open_at = time.monotonic() + REOPEN_AFTER

@@ -1,7 +1,5 @@
 """Resets the state that a forked process must not share with its parent."""
 
-from __future__ import annotations
-
 import os
 import weakref
 from typing import Protocol

@@ -1,7 +1,5 @@
 """HTTP/1.1 without I/O: encodes requests and parses responses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -86,7 +84,7 @@ class ResponseParser:
         parts, self._body = self._body, []
         return b"".join(parts)
 
-    def _parse(self, method: str) -> Generator[None, None, None]:
+    def _parse(self, method: str) -> Generator[None]:
         """Yields whenever it needs more bytes."""
         status = 100
         while status < 200:
@@ -100,7 +98,7 @@ class ResponseParser:
         self.is_complete = True
         self.keeps_connection = line is not None and line[1] == "1" and not self._buffer and "close" not in self._header("connection")
 
-    def _content(self) -> Generator[None, None, None]:
+    def _content(self) -> Generator[None]:
         if "chunked" in self._header("transfer-encoding"):
             while size := _chunk_size((yield from self._line())):
                 yield from self._bytes(size)
@@ -133,7 +131,7 @@ class ResponseParser:
             yield
         return self._take(end + 1).decode("latin-1").rstrip("\r\n")
 
-    def _bytes(self, count: int) -> Generator[None, None, None]:
+    def _bytes(self, count: int) -> Generator[None]:
         while count:
             while not self._buffer:
                 yield

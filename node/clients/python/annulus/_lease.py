@@ -10,8 +10,6 @@ The lease counts from the moment when the request was sent, which is before the 
 clocks that run at different rates. So the lock counts as lost here before another client can get it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -9,8 +9,6 @@ A lock object has one wait or one lease at a time, and rejects a second `acquire
 any thread or task can use or release it. A lost lease stays with the object until its release.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
@@ -18,7 +16,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from . import _arguments, _clock
 from ._calls import Calls
@@ -30,8 +28,6 @@ from ._retry import Effect, Request, random_name
 from ._runtime import Flag
 from ._wire import Data, segment, to_text
 from ._writes import Writer
-
-E = TypeVar("E", bound=LossEvent)
 
 LONGEST_WAIT_MS = 86_400_000
 LEAVE_TIMEOUT = 2.0
@@ -65,7 +61,7 @@ class _Wait(NamedTuple):
     stop: Flag
 
 
-class Grant(Writer, Generic[E]):
+class Grant[E: LossEvent](Writer):
     """One acquisition of a lock. It writes with its own token only."""
 
     def __init__(self, calls: Calls, name: bytes, lease: Lease, lost: E) -> None:
@@ -87,7 +83,7 @@ class Grant(Writer, Generic[E]):
             self.lease.lose(str(error))
 
 
-class LockState(Generic[E]):
+class LockState[E: LossEvent]:
     """The state of one lock object. `new_event` creates the event `lost` for each lease."""
 
     def __init__(self, calls: Calls, options: LockOptions, timeout: float | None, new_event: Callable[[Lease], E]) -> None:
@@ -235,7 +231,7 @@ class LockState(Generic[E]):
             await self._calls.call(request, lambda _: None, timeout)
 
 
-class LockView(Generic[E]):
+class LockView[E: LossEvent]:
     """The properties that `Lock` and `AsyncLock` share."""
 
     def __init__(self, state: LockState[E]) -> None:

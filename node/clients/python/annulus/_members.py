@@ -10,8 +10,6 @@
 Only attempts start this work, so an idle client does nothing. No call waits for it, or fails because of it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math
@@ -189,7 +187,7 @@ class Members:
     async def _check(self, endpoint: Endpoint) -> None:
         try:
             response = await self._transport.send(endpoint, Message("GET", "/healthz", {}), self._limit())
-        except (NotSent, ResponseLost):
+        except NotSent, ResponseLost:
             self.note_down(endpoint)
         else:
             self.directory.note_alive(endpoint, time.monotonic())
@@ -206,7 +204,7 @@ class Members:
     async def _readiness(self, endpoint: Endpoint) -> int | None:
         try:
             return (await self._transport.send(endpoint, Message("GET", "/readyz", {}), self._limit())).status
-        except (NotSent, ResponseLost):
+        except NotSent, ResponseLost:
             return None
 
     def _limit(self) -> Limit:

@@ -1,7 +1,5 @@
 """Moments: snapshots of all keys that stay readable while writes continue."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

@@ -1,7 +1,5 @@
 """Read operations, shared by clients and moments."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

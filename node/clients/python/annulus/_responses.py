@@ -1,17 +1,14 @@
 """The meaning of a response: a result, an error, or a failed attempt."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from ._errors import AccessDenied, AnnulusError, ConditionFailed, Holder, InvalidRequest, LockHeld, LockLost, OutcomeUnknown
 from ._http import Response
 from ._signals import raise_if_from_handler
 
-T = TypeVar("T")
-Reader = Callable[[Response], T]
+type Reader[T] = Callable[[Response], T]
 """Parses a response with a status below 400, or 404 for a key. Raises `ValueError`, `KeyError` or `TypeError` if it is invalid."""
 
 ERRORS: dict[str, type[AnnulusError]] = {
@@ -55,7 +52,7 @@ class FailedAttempt(Exception):
         """Seconds to wait before the next attempt. With `None`, another address is tried at once."""
 
 
-def read_response(response: Response, read: Reader[T]) -> T:
+def read_response[T](response: Response, read: Reader[T]) -> T:
     """Returns the result of a response. Raises `FailedAttempt` if the request must be retried, otherwise the error that it describes."""
     status = response.status
     if status >= 400:

@@ -11,8 +11,6 @@
 It never sends a write again that the store could apply twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import random

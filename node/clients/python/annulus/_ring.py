@@ -1,7 +1,5 @@
 """The members of a store, and the replicas and the leader of each partition."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

@@ -4,20 +4,17 @@ The shared logic consists of coroutines that wait only through a `Runtime`. With
 runtime blocks instead, so a coroutine runs to its end in one step, without an event loop.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from ._endpoint import Endpoint
 from ._errors import Cancelled
 
-T = TypeVar("T")
-Job = Callable[[], Coroutine[Any, Any, T]]
+type Job[T] = Callable[[], Coroutine[Any, Any, T]]
 Address = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 """An entry of `socket.getaddrinfo`."""
 
@@ -150,5 +147,5 @@ class Runtime(ABC):
         """Runs a job to its end, even if the caller's task is cancelled. A task waits for it for up to `patience` seconds."""
 
     @abstractmethod
-    async def notify(self, callback: Callable[[T], object], argument: T) -> None:
+    async def notify[T](self, callback: Callable[[T], object], argument: T) -> None:
         """Calls a function of the program."""

@@ -1,21 +1,16 @@
 """The life cycle that watches and followers share: one reader at a time, and a `close` that any thread or signal handler can call."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Generic, TypeVar
 
 from ._calls import Calls
 from ._errors import AnnulusError, Cancelled
 
-T = TypeVar("T")
 
-
-class Source(ABC, Generic[T]):
+class Source[T](ABC):
     """Produces values until it is closed, or until a permanent error closes it."""
 
     def __init__(self, calls: Calls) -> None:

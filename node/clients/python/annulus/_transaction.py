@@ -1,12 +1,10 @@
 """Transactions: conditions and operations that the store applies atomically."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, Self
 
 from . import _arguments
 from ._arguments import Ttl
@@ -14,8 +12,6 @@ from ._errors import OutcomeUnknown
 from ._http import Response
 from ._retry import Effect, Request, random_name
 from ._wire import Data, Item, pack, to_text, unpack
-
-Self = TypeVar("Self", bound="TransactionBuilder")
 
 
 def _generate_id() -> str:
@@ -82,24 +78,24 @@ class TransactionBuilder:
         self._else: list[dict[str, dict[str, Any]]] = []
         self._branch = self._then
 
-    def if_value(self: Self, key: Data, value: Data) -> Self:
+    def if_value(self, key: Data, value: Data) -> Self:
         """Requires that the key has this value."""
         return self._if(key, pack("value", _arguments.data("value", value)))
 
-    def if_version(self: Self, key: Data, version: int | None) -> Self:
+    def if_version(self, key: Data, version: int | None) -> Self:
         """Requires that the key has this version. 0 and `None` mean that it does not exist."""
         number = 0 if version is None else _arguments.version("version", version)
         return self._if(key, {"version": number} if number else {"exists": False})
 
-    def if_exists(self: Self, key: Data) -> Self:
+    def if_exists(self, key: Data) -> Self:
         """Requires that the key exists."""
         return self._if(key, {"exists": True})
 
-    def if_absent(self: Self, key: Data) -> Self:
+    def if_absent(self, key: Data) -> Self:
         """Requires that the key does not exist."""
         return self._if(key, {"exists": False})
 
-    def if_lock(self: Self, lock: HeldLock) -> Self:
+    def if_lock(self, lock: HeldLock) -> Self:
         """Requires that this lock is held at the moment of the transaction."""
         if not hasattr(lock, "name") or not hasattr(lock, "token"):
             raise _arguments.wrong_type("lock", lock, "an acquired lock")
@@ -107,24 +103,24 @@ class TransactionBuilder:
         self._conditions.append({**pack("lock", _arguments.filled("lock", lock.name)), "token": token})
         return self
 
-    def put(self: Self, key: Data, value: Data, *, ttl: Ttl = None) -> Self:
+    def put(self, key: Data, value: Data, *, ttl: Ttl = None) -> Self:
         """Writes a key, as `Client.put`."""
         time = {} if ttl is None else {"ttl": "keep"} if ttl == "keep" else {"ttl_ms": _arguments.milliseconds("ttl", ttl)}
         return self._do("put", key, {**pack("value", _arguments.data("value", value)), **time})
 
-    def delete(self: Self, key: Data) -> Self:
+    def delete(self, key: Data) -> Self:
         """Deletes a key, as `Client.delete`."""
         return self._do("delete", key, {})
 
-    def get(self: Self, key: Data) -> Self:
+    def get(self, key: Data) -> Self:
         """Reads a key as it was before the transaction."""
         return self._do("get", key, {})
 
-    def increment(self: Self, key: Data, by: int = 1) -> Self:
+    def increment(self, key: Data, by: int = 1) -> Self:
         """Adds to a number, as `Client.increment`."""
         return self._do("increment", key, {"by": _arguments.summand("by", by)})
 
-    def or_else(self: Self) -> Self:
+    def or_else(self) -> Self:
         """Starts the operations that run if a condition does not hold."""
         self._branch = self._else
         return self
@@ -143,11 +139,11 @@ class TransactionBuilder:
         self._first_key = self._first_key or raw
         return pack("key", raw)
 
-    def _if(self: Self, key: Data, condition: dict[str, Any]) -> Self:
+    def _if(self, key: Data, condition: dict[str, Any]) -> Self:
         self._conditions.append({**self._key_field(key), **condition})
         return self
 
-    def _do(self: Self, name: str, key: Data, fields: dict[str, Any]) -> Self:
+    def _do(self, name: str, key: Data, fields: dict[str, Any]) -> Self:
         self._branch.append({name: {**self._key_field(key), **fields}})
         return self
 
@@ -161,7 +157,7 @@ class TransactionBuilder:
             return Outcome(done["committed"], None if operations else [], failed)
         if len(done["results"]) != len(operations):
             raise ValueError("the number of results is not that of the operations")
-        results = [_result(*next(iter(each.items())), result) for each, result in zip(operations, done["results"])]
+        results = [_result(*next(iter(each.items())), result) for each, result in zip(operations, done["results"], strict=True)]
         return Outcome(done["committed"], results, failed)
 
 

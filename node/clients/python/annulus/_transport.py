@@ -1,7 +1,5 @@
 """Connections to the endpoints. Sends one request at a time on each, and never retries."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

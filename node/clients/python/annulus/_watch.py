@@ -12,14 +12,11 @@ A watch reads only while the program waits for an event, so the time between two
 a complete event. The remaining bytes of a failed connection are dropped, because the next member sends them again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import time
 from collections import deque
 from collections.abc import Iterable
-from typing import Union
 
 from . import _arguments, _events
 from ._calls import Calls
@@ -46,7 +43,7 @@ FIRST_PAUSE = 0.05
 LONGEST_PAUSE = 2.0
 LONGEST_RETRY_AFTER = 30.0
 
-Names = Union[Data, Iterable[Data], None]
+Names = Data | Iterable[Data] | None
 """One key, prefix or lock name, or several."""
 
 

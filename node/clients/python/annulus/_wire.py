@@ -1,13 +1,11 @@
 """Conversions between values of Python and the forms that the HTTP API uses."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import dataclass
-from typing import Any, Union
+from typing import Any
 from urllib.parse import quote
 
-Data = Union[str, bytes, bytearray, memoryview]
+Data = str | bytes | bytearray | memoryview
 """Keys and values: text is sent as UTF-8."""
 
 

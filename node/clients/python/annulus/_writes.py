@@ -1,9 +1,7 @@
 """Write operations, shared by clients and locks."""
 
-from __future__ import annotations
-
 import json
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _arguments
 from ._arguments import Ttl
@@ -14,8 +12,6 @@ from ._responses import FailedAttempt, Reader, problem_error, version_of
 from ._retry import Effect, Request, random_name
 from ._transaction import Outcome, TransactionBuilder
 from ._wire import Data, key_path, pack, segment
-
-T = TypeVar("T")
 
 
 class Writer:
@@ -33,7 +29,7 @@ class Writer:
     def note_error(self, error: AnnulusError) -> None:
         """Learns from the final error of a request."""
 
-    async def call(self, request: Request, read: Reader[T], timeout: float | None) -> T:
+    async def call[T](self, request: Request, read: Reader[T], timeout: float | None) -> T:
         """Sends a request."""
         self.admit(request)
         try:

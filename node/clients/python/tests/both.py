@@ -1,21 +1,17 @@
 """Runs one test with both clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import inspect
 import unittest
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 from annulus import AsyncClient, Client
 
 from .fake import TEST_TIMEOUT, wait_for
-
-Case = TypeVar("Case", bound=unittest.TestCase)
 
 
 class User:
@@ -56,7 +52,7 @@ async def until(condition: Callable[[], object]) -> None:
     await asyncio.to_thread(wait_for, condition)
 
 
-def both(steps: Callable[[Case, User], Awaitable[None]]) -> Callable[[Case], None]:
+def both[Case: unittest.TestCase](steps: Callable[[Case, User], Awaitable[None]]) -> Callable[[Case], None]:
     """Converts a coroutine into a test of `Client` and of `AsyncClient`."""
 
     async def run(case: Case, kind: type[Client] | type[AsyncClient]) -> None:

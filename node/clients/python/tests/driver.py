@@ -3,8 +3,6 @@
 With the argument `asyncio`, it uses `AsyncClient`. Otherwise it uses `Client`, with a thread for each call.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib

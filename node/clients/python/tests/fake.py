@@ -1,7 +1,5 @@
 """A server on loopback that gives prepared responses, one for each request."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import queue
@@ -13,10 +11,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, Self
 from urllib.parse import parse_qs, urlsplit
-
-Self = TypeVar("Self", bound="Fake")
 
 TEST_TIMEOUT = 20.0
 """Longest time in seconds that a test waits for something that must happen."""
@@ -138,7 +134,7 @@ class Fake:
             self.requests.put(received)
             return self._replies.pop(0) if len(self._replies) > 1 else self._replies[0]
 
-    def __enter__(self: Self) -> Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:

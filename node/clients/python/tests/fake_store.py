@@ -1,7 +1,5 @@
 """Servers on loopback that respond like the members of a store."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import threading
@@ -34,7 +32,7 @@ class FakeStore:
             "cluster": self.cluster,
             "epoch": self.epoch,
             "partitions": PARTITIONS,
-            "members": [{"id": id, "client_address": address} for id, address in zip(ids, self.advertised)],
+            "members": [{"id": id, "client_address": address} for id, address in zip(ids, self.advertised, strict=True)],
             "assignments": [{"replicas": ids, "leader": ids[partition % len(ids)]} for partition in range(PARTITIONS)],
             **({"batches": True} if self.has_batches else {}),
         }

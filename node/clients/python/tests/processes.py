@@ -1,7 +1,5 @@
 """A store of three members on loopback, each a process of its own. `$ANNULUS_BIN` names the program."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

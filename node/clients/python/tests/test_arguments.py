@@ -1,7 +1,5 @@
 """Wrong arguments are errors that name the argument, before any request."""
 
-from __future__ import annotations
-
 import datetime
 import math
 import unittest

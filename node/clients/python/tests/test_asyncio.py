@@ -1,7 +1,5 @@
 """The behaviour that only `AsyncClient` has."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Batches, against servers that give prepared responses."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """The forms of CA files, and TLS with both clients."""
 
-from __future__ import annotations
-
 import codecs
 import shutil
 import ssl
@@ -37,7 +35,7 @@ class CaFiles(unittest.TestCase):
 
     @classmethod
     def issue(cls, name: str, issuer: str = "", *extensions: str) -> None:
-        """Creates a certificate. A CA has no key usage, which the strict checks of Python 3.13 reject."""
+        """Creates a certificate. A CA has no key usage, which the strict checks of Python reject."""
         command = (
             f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key -out {name}.crt -subj /CN={name}"
         )

@@ -1,7 +1,5 @@
 """Retries, errors and connections, against a server that gives prepared responses."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

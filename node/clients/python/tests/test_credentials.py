@@ -1,7 +1,5 @@
 """Invalid credentials and denied requests, without a store."""
 
-from __future__ import annotations
-
 import tempfile
 import traceback
 import unittest

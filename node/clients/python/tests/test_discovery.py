@@ -1,7 +1,5 @@
 """Discovery, routing and frozen members."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

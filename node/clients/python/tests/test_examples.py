@@ -1,7 +1,5 @@
 """The example programs, while members of the store and the programs themselves are killed and frozen."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """Programs that continue, with exact results, while members of their store are killed and frozen."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Followers, and the parts of the watch protocol that they rely on."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import unittest

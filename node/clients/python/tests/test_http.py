@@ -1,7 +1,5 @@
 """The parser of responses."""
 
-from __future__ import annotations
-
 import unittest
 
 from annulus._http import MAX_HEAD_BYTES, InvalidHttp, ResponseParser

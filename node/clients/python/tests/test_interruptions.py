@@ -1,7 +1,5 @@
 """Exceptions of the program pass through a call unchanged."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Locks, against a server that gives prepared responses."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

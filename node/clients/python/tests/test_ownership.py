@@ -1,7 +1,5 @@
 """A lock belongs to the code that acquired it, and each wait can be ended."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

@@ -1,7 +1,5 @@
 """Each operation, with a real store."""
 
-from __future__ import annotations
-
 import contextlib
 import unittest
 from collections.abc import Callable

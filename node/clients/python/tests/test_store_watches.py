@@ -1,7 +1,5 @@
 """Watches with a real store, also while its members are killed and frozen."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

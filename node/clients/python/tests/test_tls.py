@@ -1,7 +1,5 @@
 """TLS, tokens, client certificates and access rules, with a store of `annulus dev --tls`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Watches, against a server that gives prepared responses."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

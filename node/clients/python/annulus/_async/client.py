@@ -1,7 +1,5 @@
 """The client of a store for asyncio."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import TracebackType
 

@@ -1,7 +1,5 @@
 """Locks for tasks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from types import TracebackType

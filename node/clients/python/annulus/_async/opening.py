@@ -1,18 +1,14 @@
 """The result of a call that opens something, for both `await` and `async with`."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .._runtime import Job
 
-T = TypeVar("T", bound="AbstractAsyncContextManager[Any]")
 
-
-class Opening(Generic[T]):
+class Opening[T: AbstractAsyncContextManager[Any]]:
     """Opens an object when it is awaited. With `async with`, it also closes the object at the end of the block."""
 
     def __init__(self, open: Job[T]) -> None:

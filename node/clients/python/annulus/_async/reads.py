@@ -1,7 +1,5 @@
 """The read operations of `AsyncClient` and `AsyncMoment`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from types import TracebackType
 

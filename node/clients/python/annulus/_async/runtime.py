@@ -1,9 +1,7 @@
 """I/O with the streams and tasks of asyncio.
 
-It does not use `asyncio.wait_for`, which can lose a cancellation before Python 3.12. A client can be created without an event loop.
+A client can be created without an event loop.
 """
-
-from __future__ import annotations
 
 import asyncio
 import contextlib
@@ -11,13 +9,11 @@ import functools
 import inspect
 import socket
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from .._endpoint import Endpoint
 from .._runtime import READ_BYTES, SEND_BYTES, Address, Broken, Connection, Flag, Job, Limit, Runtime
 from .._signals import raise_if_from_handler
-
-T = TypeVar("T")
 
 _TASKS: set[asyncio.Task[Any]] = set()
 """The event loop has only weak references to tasks."""
@@ -127,12 +123,12 @@ class Tasks(Runtime):
         if task.done():
             task.result()
 
-    async def notify(self, callback: Callable[[T], object], argument: T) -> None:
+    async def notify[T](self, callback: Callable[[T], object], argument: T) -> None:
         result = callback(argument)
         if inspect.isawaitable(result):
             await result
 
-    def start(self, coroutine: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def start[T](self, coroutine: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Starts a task whose result the caller may never take."""
         task = _start_task(coroutine, name, self._ending)
         task.add_done_callback(_ignore_error)
@@ -147,7 +143,7 @@ class Tasks(Runtime):
         await asyncio.sleep(0)
 
 
-def _start_task(coroutine: Coroutine[Any, Any, T], name: str, group: set[asyncio.Task[Any]]) -> asyncio.Task[T]:
+def _start_task[T](coroutine: Coroutine[Any, Any, T], name: str, group: set[asyncio.Task[Any]]) -> asyncio.Task[T]:
     task = asyncio.get_running_loop().create_task(coroutine, name=name)
     for tasks in (_TASKS, group):
         tasks.add(task)
@@ -155,7 +151,7 @@ def _start_task(coroutine: Coroutine[Any, Any, T], name: str, group: set[asyncio
     return task
 
 
-async def _complete(operation: Awaitable[T], limit: Limit) -> T:
+async def _complete[T](operation: Awaitable[T], limit: Limit) -> T:
     """Waits for an operation while the limit allows it."""
     task = asyncio.ensure_future(operation)
     try:

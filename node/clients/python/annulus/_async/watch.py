@@ -1,11 +1,9 @@
 """Asynchronous iterators over changes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Self
 
 from .._events import Event
 from .._source import Source
@@ -13,11 +11,8 @@ from .._wire import Item
 from .opening import Opening
 from .runtime import Tasks
 
-T = TypeVar("T")
-Self = TypeVar("Self", bound="_Changes[Any]")
 
-
-class _Changes(Generic[T]):
+class _Changes[T]:
     """Reads each value in a task of its own. If the reader is cancelled, that task continues, and the next read gets its value."""
 
     def __init__(self, source: Source[T], tasks: Tasks) -> None:
@@ -33,7 +28,7 @@ class _Changes(Generic[T]):
 
     aclose = close
 
-    def __aiter__(self: Self) -> Self:
+    def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> T:
@@ -49,7 +44,7 @@ class _Changes(Generic[T]):
             raise StopAsyncIteration
         return value
 
-    async def __aenter__(self: Self) -> Self:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:

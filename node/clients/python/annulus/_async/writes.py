@@ -1,7 +1,5 @@
 """The write operations of `AsyncClient` and `AsyncLock`."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any

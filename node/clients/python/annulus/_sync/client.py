@@ -1,7 +1,5 @@
 """The synchronous client of a store."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from types import TracebackType

@@ -1,7 +1,5 @@
 """Locks for threads."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from types import TracebackType

@@ -1,7 +1,5 @@
 """The read operations of `Client` and `Moment`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import TracebackType
 

@@ -4,8 +4,6 @@ The sockets themselves never block. All waiting happens in `_is_ready` and in fl
 a signal handler raises during a wait always reaches the program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools
@@ -15,19 +13,17 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .._endpoint import Endpoint
 from .._runtime import READ_BYTES, SEND_BYTES, Address, Broken, Connection, Flag, Job, Limit, Runtime
 from .._signals import raise_if_from_handler
 
-T = TypeVar("T")
-
 LONGEST_POLL = 0.1
 """A thread that waits for a socket notices within this many seconds that another thread has cancelled the wait."""
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine of the shared logic to its end."""
     try:
         coroutine.send(None)
@@ -103,7 +99,7 @@ class SocketConnection(Connection):
     def abandon(self) -> None:
         self.close()
 
-    def _complete(self, operation: Callable[[], T], limit: Limit, *, to_write: bool = False) -> T:
+    def _complete[T](self, operation: Callable[[], T], limit: Limit, *, to_write: bool = False) -> T:
         """Repeats an operation until the socket is ready for it."""
         while True:
             with _own_errors():
@@ -139,7 +135,7 @@ class Threads(Runtime):
     async def finish(self, job: Job[None], patience: float | None = None) -> None:
         await job()
 
-    async def notify(self, callback: Callable[[T], object], argument: T) -> None:
+    async def notify[T](self, callback: Callable[[T], object], argument: T) -> None:
         callback(argument)
 
 

@@ -1,20 +1,15 @@
 """Iterators over changes."""
 
-from __future__ import annotations
-
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Self
 
 from .._events import Event
 from .._source import Source
 from .._wire import Item
 from .runtime import run
 
-T = TypeVar("T")
-Self = TypeVar("Self", bound="_Changes[Any]")
 
-
-class _Changes(Generic[T]):
+class _Changes[T]:
     def __init__(self, source: Source[T]) -> None:
         self._source = source
         self._closed = source.closed
@@ -24,7 +19,7 @@ class _Changes(Generic[T]):
         if not self._closed.is_set:
             self._source.close()
 
-    def __iter__(self: Self) -> Self:
+    def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> T:
@@ -33,7 +28,7 @@ class _Changes(Generic[T]):
             raise StopIteration
         return value
 
-    def __enter__(self: Self) -> Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
