@@ -71,7 +71,7 @@ func (w *writes) Batch(ctx context.Context, items []BatchItem) []BatchResult {
 	run.mutex.Unlock()
 	run.workers.Wait()
 	for _, index := range run.order.waiting {
-		run.results[index] = BatchResult{Item: Item{Key: items[index].key}, Err: run.unsent(&items[index])}
+		run.results[index] = BatchResult{Key: items[index].key, Err: run.unsent(&items[index])}
 	}
 	return run.results
 }

@@ -15,7 +15,7 @@ const defaultEndpoint = "127.0.0.1:7070"
 
 // endpointsFromEnv returns the endpoints in $ANNULUS_ENDPOINT, or else the default.
 func endpointsFromEnv() (endpoints []string) {
-	for _, endpoint := range strings.Split(os.Getenv("ANNULUS_ENDPOINT"), ",") {
+	for endpoint := range strings.SplitSeq(os.Getenv("ANNULUS_ENDPOINT"), ",") {
 		if endpoint = strings.TrimSpace(endpoint); endpoint != "" {
 			endpoints = append(endpoints, endpoint)
 		}

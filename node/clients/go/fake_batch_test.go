@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -39,8 +40,8 @@ func servesLines(lineOf func(int, fakeItem) string, end http.HandlerFunc) http.H
 			return
 		}
 		isComplete := true
-		for index := len(batch.Items) - 1; index >= 0; index-- {
-			if line := lineOf(index, batch.Items[index]); line != "" {
+		for index, v := range slices.Backward(batch.Items) {
+			if line := lineOf(index, v); line != "" {
 				fmt.Fprintln(w, line)
 			} else {
 				isComplete = false
@@ -101,11 +102,9 @@ func queueTogether(t *testing.T, client *Client, calls ...func()) (release func(
 	}
 	hold(1)
 	for _, call := range calls {
-		running.Add(1)
-		go func() {
-			defer running.Done()
+		running.Go(func() {
 			call()
-		}()
+		})
 	}
 	eventually(t, "all calls are in a queue", func() bool {
 		c.mutex.Lock()

@@ -26,11 +26,9 @@ func TestResultsAreExactWhileMembersFail(t *testing.T) {
 	listing.prepare(ctx, t, store.client(t))
 	var loops sync.WaitGroup
 	run := func(loop func(client *Client)) {
-		loops.Add(1)
-		go func() {
-			defer loops.Done()
+		loops.Go(func() {
 			loop(store.client(t))
-		}()
+		})
 	}
 	for worker := range 4 {
 		run(func(client *Client) { counter.add(ctx, faults, t, client, worker) })

@@ -1,3 +1,3 @@
 module annulus.dev/client
 
-go 1.23
+go 1.27

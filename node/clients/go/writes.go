@@ -179,9 +179,7 @@ func jsonOperation(title, path string, body object) *operation {
 // randomName returns 128 random bits.
 func randomName() string {
 	var bits [16]byte
-	if _, err := rand.Read(bits[:]); err != nil {
-		panic(err) // Since Go 1.24, the package does this itself.
-	}
+	rand.Read(bits[:]) // It never returns an error.
 	return hex.EncodeToString(bits[:])
 }
 

@@ -1,6 +1,6 @@
 module annulus.dev/tests/etcd/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 require (
 	annulus.dev/tests/etcd/servers v0.0.0

@@ -5,7 +5,7 @@
   <version>0</version>
   <properties>
     <!-- The script `programs` sets the version that it tests. -->
-    <jetcd.version>0.8.6</jetcd.version>
+    <jetcd.version>0.8.7</jetcd.version>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
   <dependencies>
@@ -23,7 +23,7 @@
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.16.0</version>
         <configuration>
-          <release>17</release>
+          <release>25</release>
           <proc>none</proc>
           <failOnWarning>true</failOnWarning>
           <compilerArgs>
