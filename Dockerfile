@@ -6,7 +6,7 @@
 # from target/images/bin and needs no registry. `charts/images` builds the same images without Docker.
 ARG BINARIES=built
 
-FROM rust:1.95-slim AS built
+FROM rust:1.100-slim AS built
 WORKDIR /source
 COPY . .
 # Later stages can't read cache mounts, so copy the binaries out.

@@ -20,7 +20,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
@@ -63,7 +62,7 @@ impl Certificate {
         let read = CertificateDer::pem_slice_iter(certificates).collect::<Result<Vec<_>, _>>();
         let certificates = read.map_err(|error| format!("the certificate can't be read: {error}"))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("the key can't be read: {error}"))?;
-        let certified = CertifiedKey::from_der(certificates, key, &ring::default_provider());
+        let certified = CertifiedKey::from_der(certificates, key, &annulus_tls::provider());
         let certified = certified.map_err(|error| format!("the certificate can't be served: {error}"))?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(certified));
         Ok(())
@@ -112,7 +111,7 @@ pub async fn serve(
     certificate: Certificate,
     webhook: Arc<Webhook>,
 ) -> Result<(), rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(annulus_tls::provider());
     let mut config =
         builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(Arc::new(certificate));
     // Without HTTP/2, the connection limit also limits concurrent requests.

@@ -410,7 +410,7 @@ impl Round<'_> {
             let result = || self.memory.keyspace_secrets.result(keyspace.metadata.uid.as_ref()?);
             Some((&**keyspace, delay.or(unreadable).cloned().map(Err).or_else(result)?))
         });
-        self.state.share(self.objects.resource, Some(at).filter(|_| !has_unchecked), results.collect());
+        self.state.share(self.objects.resource, (!has_unchecked).then_some(at), results.collect());
     }
 
     /// Returns whether new certificates are being distributed to members or clients.

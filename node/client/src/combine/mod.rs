@@ -182,7 +182,7 @@ impl Attempt<'_> {
         if reply.status.is_success() || reply.status == StatusCode::NOT_FOUND {
             let is_large = reply.body.len() > MAX_VALUE_BYTES || reply.long_body.is_some();
             let next = |count: usize| if is_large { Some(GETS_AFTER_LARGE_VALUE) } else { count.checked_sub(1) };
-            _ = self.0.single_gets.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            _ = self.0.single_gets.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         }
     }
 }

@@ -142,7 +142,8 @@ impl Reader {
                     attempts: 1,
                 }));
             };
-            self.first = Some(block.map_err(OpenError::Failed)?).filter(|_| self.last_id.is_some());
+            let block = block.map_err(OpenError::Failed)?;
+            self.first = self.last_id.is_some().then_some(block);
         }
         Ok(self)
     }

@@ -105,7 +105,7 @@ impl<'a, T: Target> Load<'a, T> {
             checked_at: Instant::now(),
         };
         load.send().await?;
-        let mut next = Some(String::new()).filter(|_| step > 0);
+        let mut next = (step > 0).then(String::new);
         while let Some(from) = next {
             let records;
             (records, next) = retry(progress, async || target.read(&load.origin, &from).await).await?;

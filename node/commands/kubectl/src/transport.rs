@@ -128,7 +128,7 @@ pub(crate) fn proxy(
     named: Option<&str>,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<Intercept>, String> {
-    let find = |url: &str, excluded: &str| Matcher::builder().all(url).no(excluded).build().intercept(server);
+    let find = |url: &str, excluded: &str| Matcher::builder().all(url).no(excluded).build_lossy().intercept(server);
     if let Some(url) = named {
         return find(url, "").map(Some).ok_or_else(|| invalid_proxy("proxy-url", url));
     }

@@ -221,6 +221,10 @@ pub struct Log {
     pub level: Level,
 }
 
+fn parse_setting<T: FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
+    text.parse::<T>().map_err(|error| plain(&error.to_string()))
+}
+
 macro_rules! settings {
     ($($(#[$doc:meta])* $($path:ident).+ : $type:ty = $key:literal $variable:literal;)*) => {
         /// The file key and the environment variable of each setting.
@@ -229,7 +233,7 @@ macro_rules! settings {
         impl Partial {
             fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
                 match key {
-                    $($key => self.$($path).+ = Some(text.parse::<$type>().map_err(|error| plain(&error.to_string()))?),)*
+                    $($key => self.$($path).+ = Some(parse_setting::<$type>(text)?),)*
                     _ => unreachable!("keys come from SETTINGS"),
                 }
                 Ok(())

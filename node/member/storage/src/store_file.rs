@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use annulus_core::bugs::{Bug, planted};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use rustix::io::Errno;
 
 use super::checkpoint_pauses::Pauses;
@@ -502,24 +502,26 @@ fn is_unreadable(error: &io::Error) -> bool {
 pub(super) struct Backend(pub(super) Arc<StoreFile>);
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.0.file.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.file.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out).map(|()| self.0.read_children_ahead(out))
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        self.0.read(offset, out)?;
+        self.0.read_children_ahead(out);
+        Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let (mut changes, old) = (self.0.changes(), self.0.file.len()?);
         changes.has_grown |= len > old;
         changes.holes.set(old..len, true);
         self.0.buffer().remove(len..u64::MAX);
         self.0.checksums.forget_reread();
-        self.0.file.set_len(len)
+        Ok(self.0.file.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut changes = self.0.changes();
         self.0.shrink_buffer(&mut changes, 0)?;
         self.0.checksums.forget_reread();
@@ -530,7 +532,7 @@ impl StorageBackend for Backend {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write(offset, data)?)
     }
 }

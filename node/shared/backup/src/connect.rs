@@ -73,7 +73,7 @@ pub(crate) fn connect(
 
 fn client(location: &Location) -> object_store::Result<ClientOptions> {
     // An error means that the process already has a provider.
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(annulus_tls::provider()).install_default();
     // A request without a response leaves time for a second attempt.
     let timeout = Duration::from_millis((location.retry_limit_ms / 4 * 3).clamp(5_000, 45_000));
     let mut options = ClientOptions::new().with_allow_http(location.has_http_endpoint()).with_timeout(timeout);

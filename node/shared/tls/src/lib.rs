@@ -26,7 +26,7 @@ pub use connector::{Connector, Options};
 pub use error::{Error, explain};
 pub use member::{DEFAULT_MEMBER_NAME, InUse, MemberFiles, MemberTls, Peer, Role, operator_name};
 pub use opening::{Replayed, detect};
-pub use pem::Pem;
+pub use pem::{Pem, provider};
 pub use server::ServerTls;
 pub use tokio_rustls::client::TlsStream as ClientStream;
 pub use tokio_rustls::server::TlsStream as ServerStream;

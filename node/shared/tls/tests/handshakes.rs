@@ -9,8 +9,8 @@ use annulus_tls::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ALL_VERSIONS, ClientConfig, RootCertStore};
@@ -142,7 +142,7 @@ async fn only_a_client_without_a_faster_curve_gets_p384() {
         for (kx_groups, expected) in
             [(vec![SECP384R1, X25519], X25519), (vec![SECP384R1, SECP256R1], SECP256R1), (vec![SECP384R1], SECP384R1)]
         {
-            let provider = Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() });
+            let provider = Arc::new(CryptoProvider { kx_groups, ..Arc::unwrap_or_clone(annulus_tls::provider()) });
             let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
             let client =
                 TlsConnector::from(Arc::new(config.with_root_certificates(roots.clone()).with_no_client_auth()));

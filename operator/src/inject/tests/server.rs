@@ -17,7 +17,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -67,7 +66,7 @@ impl Fixture {
     async fn send(&self, authority: &Pair, request: Request<Full<Bytes>>) -> Option<(StatusCode, String)> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from(read_pem(authority.certificate.as_bytes()).remove(0))).unwrap();
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = ClientConfig::builder_with_provider(annulus_tls::provider());
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
         let exchange = async {

@@ -34,8 +34,10 @@ pub(super) async fn forward(
                 // The application may cancel each call before `replaced` starts a probe.
                 upstream.suspect(link);
                 // A write waits, because only this member can report its outcome.
-                let left =
-                    async { Some(upstream.replaced(link).await).filter(|_| is_repeatable(method, format, &request)) };
+                let left = async {
+                    let next = upstream.replaced(link).await;
+                    is_repeatable(method, format, &request).then_some(next)
+                };
                 tokio::select! {
                     biased;
                     result = attempt(upstream, link, method, parts, format, request.clone()) => match result {

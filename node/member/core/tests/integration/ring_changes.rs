@@ -124,7 +124,7 @@ impl Store {
             Action::Remove(at) => return Some(Command::Remove(any(at))),
             Action::Resize(factor) => return Some(Command::ReplicationFactor(*factor)),
         }
-        Some(Command::Members(members)).filter(|_| !stays.is_empty())
+        (!stays.is_empty()).then_some(Command::Members(members))
     }
 
     fn submit(&mut self, command: Command) -> Result<bool, command::Refusal> {

@@ -46,9 +46,9 @@ impl LineFiles {
             fs::rename(&self.new, &self.old)?;
         }
         let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.new)?;
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         file.metadata()?.len().checked_sub(1).map_or(Ok(()), |at| file.read_exact_at(&mut last, at))?;
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         file.write_all(text.as_bytes())

@@ -25,7 +25,7 @@ fn start_thread(lane: u32, pool: Arc<ReadPool>, unstarted: Arc<AtomicUsize>) -> 
         // If this call fails, the thread keeps the normal priority.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         pool.serve(|| {
-            if unstarted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+            if unstarted.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
                 && let Err(error) = start_thread(lane, Arc::clone(&pool), Arc::clone(&unstarted))
             {
                 tracing::warn!(lane, %error, "the lane can't start another thread, so fewer of its reads run in parallel");

@@ -7,8 +7,8 @@ use annulus_backup::{Error, Location, Repository};
 use annulus_test_s3::Server;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
-use tokio_rustls::rustls::{ServerConfig, crypto};
 
 const TEST: &str = "tls::https_trusts_the_certificates_of_the_system_and_works_without_them";
 /// Is set in the child process, to the location as JSON.
@@ -21,7 +21,7 @@ async fn start_proxy(server: &Server, is_ca: rcgen::IsCa) -> (Location, String) 
     parameters.is_ca = is_ca;
     let identity = rcgen::CertifiedKey { cert: parameters.self_signed(&signing_key).unwrap(), signing_key };
     let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-    let config = ServerConfig::builder_with_provider(crypto::ring::default_provider().into());
+    let config = ServerConfig::builder_with_provider(annulus_tls::provider());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let acceptor =
         TlsAcceptor::from(Arc::new(config.with_single_cert(vec![identity.cert.der().clone()], key).unwrap()));

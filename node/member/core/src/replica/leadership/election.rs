@@ -127,7 +127,7 @@ impl Election {
         match message.get_msg_type() {
             MessageType::MsgTimeoutNow if !self.is_ready_to_lead(node, records) => {
                 // Defer the transfer. Usually the log is just about to become durable.
-                self.pending_transfer = Some((message.term, from)).filter(|_| !records.is_damaged());
+                self.pending_transfer = (!records.is_damaged()).then_some((message.term, from));
                 false
             }
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {

@@ -2,7 +2,6 @@
 //!
 //! Watches have no timers. One tick wakes all that are due, so that the events for one connection share a write.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -65,9 +64,9 @@ async fn run<R: Router>(router: Rc<R>, resources: Arc<Resources>, shared: Arc<Sh
     let feeding = Feeding { router, resources, shared };
     tokio::select! {
         () = feeding.tick_until_idle() => {}
-        never = feeding.poll_all() => match never {},
-        never = feeding.save_bookmarks() => match never {},
-        never = feeding.save_bookmarks_of_long_ids() => match never {},
+        never = feeding.poll_all() => never,
+        never = feeding.save_bookmarks() => never,
+        never = feeding.save_bookmarks_of_long_ids() => never,
     }
 }
 
@@ -80,18 +79,18 @@ impl<R: Router> Feeding<R> {
         (0..self.map().partitions()).map(PartitionId)
     }
 
-    async fn poll_all(&self) -> Infallible {
+    async fn poll_all(&self) -> ! {
         loop {
             let mut polls: FuturesUnordered<_> = self.partitions().map(|partition| self.poll(partition)).collect();
             tokio::select! {
                 biased;
                 () = self.shared.filter_changed.notified() => {}
-                Some(never) = polls.next() => return never,
+                Some(never) = polls.next() => never,
             }
         }
     }
 
-    async fn poll(&self, partition: PartitionId) -> Infallible {
+    async fn poll(&self, partition: PartitionId) -> ! {
         let wait = self.resources.limits.watches.poll_timeout;
         loop {
             let call = self.shared.lock().feed.poll(&self.map(), partition);
@@ -114,7 +113,7 @@ impl<R: Router> Feeding<R> {
         }
     }
 
-    async fn save_bookmarks(&self) -> Infallible {
+    async fn save_bookmarks(&self) -> ! {
         let (own, started) = (self.shared.member, Instant::now());
         while !self.shared.lock().feed.knows_all_positions() && started.elapsed() < FIRST_BOOKMARK_WAIT {
             let _ = timeout(FIRST_BOOKMARK_WAIT / 4, self.shared.bookmark_due.notified()).await;
@@ -133,7 +132,7 @@ impl<R: Router> Feeding<R> {
         }
     }
 
-    async fn save_bookmarks_of_long_ids(&self) -> Infallible {
+    async fn save_bookmarks_of_long_ids(&self) -> ! {
         loop {
             self.shared.bookmark_created.notified().await;
             let (unsaved, created) = {
