@@ -34,8 +34,9 @@ fn binary() -> PathBuf {
         return PathBuf::from(named);
     }
     let test = std::env::current_exe().expect("the test binary has a path");
-    // The test is `TARGET/PROFILE/deps/NAME-HASH`.
-    let folder = test.ancestors().nth(2).expect("the test binary is in a profile directory");
+    // The depth of a test in `TARGET/PROFILE` depends on the version of Cargo.
+    let folder = test.ancestors().find(|folder| folder.join(".cargo-lock").exists());
+    let folder = folder.expect("the test binary is in a profile directory");
     let binary = folder.join("annulus");
     let profile = if folder.ends_with("release") { " --release" } else { "" };
     assert!(binary.exists(), "{} does not exist: run `cargo build{profile} -p annulus` first", binary.display());
