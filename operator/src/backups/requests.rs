@@ -26,6 +26,7 @@ use super::outcome::{Run, Step, Stranded};
 use super::report::Cause;
 use super::store::Store;
 use crate::context::Context;
+use crate::kubernetes::absence::{Find, is_absent};
 use crate::kubernetes::events;
 use crate::kubernetes::nodes::is_node_down;
 use crate::resources::field_managers;
@@ -64,7 +65,7 @@ impl Requests<'_> {
 
     /// Reads the current version of a cached resource.
     pub(super) async fn refresh<K: Object>(&self, cached: &K) -> kube::Result<Option<K>> {
-        Ok(self.api::<K>().get_opt(&cached.name_any()).await?.filter(|now| now.uid() == cached.uid()))
+        Ok(self.api::<K>().find(&cached.name_any()).await?.filter(|now| now.uid() == cached.uid()))
     }
 
     pub(super) async fn create<K: Object>(&self, object: &K) -> kube::Result<()> {
@@ -231,7 +232,7 @@ impl Requests<'_> {
 
     async fn require<K: Object>(&self, name: &str, reason: &'static str) -> Result<K, Cause> {
         let kind = K::kind(&());
-        let read = self.api::<K>().get_opt(name).await;
+        let read = self.api::<K>().find(name).await;
         read.map_err(|error| rejected(&format!("{kind} {name} can't be read"), &error))?
             .ok_or_else(|| Cause::new(reason, format!("{kind} {name} does not exist in this namespace: create it")))
     }
@@ -250,7 +251,7 @@ impl Requests<'_> {
 
 fn unless_gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
     match deleted {
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) => Ok(()),
         deleted => deleted.map(drop),
     }
 }

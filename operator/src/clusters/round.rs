@@ -22,6 +22,7 @@ use super::plan::{Plan, Step, plan, without};
 use super::status::{describe, restarting, status};
 use super::validate::Problem;
 use crate::context::Context;
+use crate::kubernetes::absence::Find;
 use crate::kubernetes::events::publish;
 use crate::queue::Key;
 use crate::resources::field_managers;
@@ -99,7 +100,7 @@ pub async fn reconcile(
 async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, is_last: bool) -> Result<Round, Error> {
     let namespace = resource.namespace().unwrap_or_default();
     let api = Api::<StorageCluster>::namespaced(context.client.clone(), &namespace);
-    let read = api.get_opt(&resource.name_any()).await;
+    let read = api.find(&resource.name_any()).await;
     let unreadable = |source| observe::Error::List { what: "the StorageCluster", namespace, source: Box::new(source) };
     let Some(resource) = read.map_err(unreadable)?.filter(|now| now.uid() == resource.uid()) else {
         return Ok(GONE);

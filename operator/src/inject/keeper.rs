@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::certificates::{Der, Kept, Step, decide, read_pem};
 use super::issue::{self, Pair, belongs};
+use crate::kubernetes::absence::Find;
 use crate::kubernetes::troubles::Troubles;
 use crate::text::chain;
 
@@ -120,11 +121,11 @@ impl Keeper {
     pub async fn step(&mut self) -> Result<Duration, Error> {
         let secrets: Api<Secret> = Api::namespaced(self.client.clone(), &self.places.namespace);
         let failed = |what: String| move |source| Error::Api { what, source: Box::new(source) };
-        let read = secrets.get_opt(&self.places.secret).await;
+        let read = secrets.find(&self.places.secret).await;
         let secret = read.map_err(failed(format!("read the Secret {}", self.places.secret)))?;
         let configurations: Api<MutatingWebhookConfiguration> = Api::all(self.client.clone());
         let name = &self.places.configuration.clone();
-        let read = configurations.get_opt(name).await;
+        let read = configurations.find(name).await;
         let configuration = read.map_err(failed(format!("read the MutatingWebhookConfiguration {name}")))?;
         let configuration = configuration.ok_or_else(|| Error::NoConfiguration(name.clone()))?;
 

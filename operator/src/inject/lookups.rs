@@ -15,6 +15,7 @@ use super::keyspace;
 use super::patch::{Found, Outcome, decide, without_sidecar};
 use super::pod::Pod;
 use super::request::{Requested, Rules, Store, annotated_store, by_default, requested};
+use crate::kubernetes::absence::Find;
 
 /// Timeout of one lookup. It is short, because the API server is waiting for the webhook.
 const LIMIT: Duration = Duration::from_millis(1500);
@@ -67,7 +68,7 @@ impl Lookups {
     async fn with_keyspace(&self, namespace: &str, pod: &Pod, name: &str) -> Result<Outcome, Error> {
         let resource = ApiResource::erase::<StorageKeyspace>(&());
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &resource);
-        let reading = within(format!("the StorageKeyspace {namespace}/{name}"), api.get_opt(name));
+        let reading = within(format!("the StorageKeyspace {namespace}/{name}"), api.find(name));
         let (found, label) = tokio::try_join!(reading, self.label(namespace))?;
         let Some(found) = found else { return Ok(without_sidecar(&self.rules, keyspace::missing(namespace, name))) };
         let other = match annotated_store(namespace, pod) {
@@ -82,7 +83,7 @@ impl Lookups {
 
     async fn label(&self, namespace: &str) -> Result<Option<String>, Error> {
         let api: Api<Namespace> = Api::all(self.client.clone());
-        let found = within(format!("the namespace {namespace}"), api.get_metadata_opt(namespace)).await?;
+        let found = within(format!("the namespace {namespace}"), api.find_metadata(namespace)).await?;
         Ok(found.and_then(|namespace| namespace.labels().get(inject::INJECT).cloned()))
     }
 
@@ -115,7 +116,7 @@ async fn serving(api: &Api<DynamicObject>, name: &str) -> kube::Result<Option<Dy
         let role = store.data["status"]["role"]["name"].as_str();
         (store.metadata.deletion_timestamp.is_none(), role.is_none_or(|role| role == "Primary"))
     };
-    let own = api.get_opt(name).await?;
+    let own = api.find(name).await?;
     if own.as_ref().is_some_and(|own| rank(own) == (true, true)) {
         return Ok(own);
     }

@@ -21,6 +21,7 @@ use super::pod::Pod;
 use super::request::{Requested, Rules, by_default, requested};
 use crate::custom_resources::keyspaces::store_of;
 use crate::custom_resources::roles::names;
+use crate::kubernetes::absence::Find;
 use crate::kubernetes::caches::{Caches, Counts};
 use crate::kubernetes::sidecars::RUNNING;
 use crate::queue::Key;
@@ -65,7 +66,7 @@ fn usable_clusters(rules: &Rules, clusters: &[Arc<StorageCluster>]) -> BTreeMap<
 
 async fn in_namespace(client: &Client, rules: &Rules, caches: &Caches, namespace: &str) -> kube::Result<Counts> {
     let keyspace = |name: &str| store_of(&*caches.keyspaces.get(&ObjectRef::new(name).within(namespace))?);
-    let label = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await?;
+    let label = Api::<Namespace>::all(client.clone()).find_metadata(namespace).await?;
     let label = label.and_then(|namespace| namespace.labels().get(inject::INJECT).cloned());
     let api: Api<KubePod> = Api::namespaced(client.clone(), namespace);
     let mut parameters = ListParams::default().fields(RUNNING).limit(PAGE);

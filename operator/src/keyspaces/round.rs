@@ -25,6 +25,7 @@ use crate::backups::store::Store;
 use crate::context::Context;
 use crate::custom_resources::keyspaces::{is_admitted, is_bound, name_in_store};
 use crate::custom_resources::roles::{NOT_PRIMARY, role, serving};
+use crate::kubernetes::absence::{Find, is_absent};
 use crate::kubernetes::events;
 use crate::queue::{Key, Outcome};
 use crate::resources::field_managers;
@@ -92,7 +93,7 @@ pub async fn reconcile(context: &Context, security: &security::State, key: &Key)
         let status = match round.run(cached).await {
             Ok(status) => status,
             Err(error) => {
-                let is_conflict = matches!(&error, kube::Error::Api(it) if it.is_conflict() || it.is_not_found());
+                let is_conflict = matches!(&error, kube::Error::Api(it) if it.is_conflict() || is_absent(it));
                 if !is_conflict {
                     tracing::warn!(
                         keyspace = name_in_store(cached),
@@ -337,7 +338,7 @@ impl Round<'_> {
     }
 
     async fn refresh(&self, resource: &StorageKeyspace) -> Result<(), Stop> {
-        let now = self.api(resource).get_opt(&resource.name_any()).await?;
+        let now = self.api(resource).find(&resource.name_any()).await?;
         now.filter(|now| now.resource_version() == resource.resource_version()).map(drop).ok_or(Stop::Outdated)
     }
 

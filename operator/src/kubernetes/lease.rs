@@ -35,6 +35,8 @@ use kube::ResourceExt;
 use kube::api::{Api, ObjectMeta, PostParams};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::kubernetes::absence::{Find, is_absent};
+
 /// Time for which a lease is valid after a renewal.
 pub const DURATION: Duration = Duration::from_secs(10);
 const RENEW_EVERY: Duration = Duration::from_secs(3);
@@ -91,7 +93,7 @@ impl Leases {
 
     /// Acquires the lease if it is free. `watched` is the last resource version and the time when it was first seen.
     async fn try_acquire(&self, watched: &mut Option<(String, Instant)>) -> kube::Result<Option<Held>> {
-        let Some(lease) = self.api.get_opt(&self.name).await? else {
+        let Some(lease) = self.api.find(&self.name).await? else {
             // The generation depends on the creation time, so only the first renewal can record it.
             let lease = Lease {
                 metadata: ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() },
@@ -161,7 +163,7 @@ impl Leases {
                 timeout(REQUEST_TIMEOUT.min(left), self.api.replace(&self.name, &PostParams::default(), &lease)).await;
             match response {
                 Ok(Ok(lease)) => (held.lease, renewed) = (lease, sent),
-                Ok(Err(kube::Error::Api(status))) if status.is_conflict() || status.is_not_found() => {
+                Ok(Err(kube::Error::Api(status))) if status.is_conflict() || is_absent(&status) => {
                     // The conflict may come from our own renewal, if its response was lost.
                     match timeout(REQUEST_TIMEOUT, self.api.get(&self.name)).await {
                         Ok(Ok(now)) if self.is_same(held, &now) => held.lease = now,

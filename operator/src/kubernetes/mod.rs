@@ -1,5 +1,6 @@
 //! Access to the API server: the client, the watches and their caches, events, and the operator's lease.
 
+pub(crate) mod absence;
 pub mod caches;
 pub(crate) mod events;
 pub mod lease;

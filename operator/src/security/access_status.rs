@@ -12,6 +12,7 @@ use serde_json::json;
 use super::blocker::{Blocker, Reason};
 use super::objects::CONCURRENCY;
 use super::verdict::Verdict;
+use crate::kubernetes::absence::is_absent;
 use crate::text::{chain, shortened};
 
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -161,7 +162,7 @@ async fn write(client: &Client, access: &StorageAccess, status: StorageAccessSta
         .await
     {
         Ok(_) => {}
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
+        Err(kube::Error::Api(status)) if is_absent(&status) || status.is_conflict() => {}
         Err(error) => {
             tracing::warn!(namespace, name, error = chain(&error), "could not write the status of a StorageAccess")
         }

@@ -21,6 +21,7 @@ use super::blocker::{Blocker, Reason};
 use super::objects::{Objects, annotation, failed, is_managed, pair, text};
 use super::request::Request;
 use super::timing::is_due;
+use crate::kubernetes::absence::Find;
 use crate::rotation::Ca;
 
 /// UID of the StorageCluster. A later one with the same name may have another owner, so it gets another CA.
@@ -110,7 +111,7 @@ async fn of_owner(
 
 /// The cache can still have a deleted StorageCluster. A CA that is created for it would never be deleted.
 async fn check_cluster(objects: &Objects<'_>) -> Result<(), Blocker> {
-    match objects.api::<StorageCluster>(objects.namespace).get_opt(objects.name).await {
+    match objects.api::<StorageCluster>(objects.namespace).find(objects.name).await {
         Ok(Some(now)) if now.uid() == objects.resource.uid() && is_managed(&now) => Ok(()),
         Ok(_) => Err(Reason::NotMade.because("the StorageCluster is being deleted")),
         Err(error) => Err(failed::<StorageCluster>("read", objects.namespace, objects.name, &error)),

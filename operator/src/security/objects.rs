@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256};
 
 use super::blocker::{Blocker, Reason};
 use crate::custom_resources::backups::awaits_final_backup;
+use crate::kubernetes::absence::{Find, is_absent};
 use crate::kubernetes::caches::Cache;
 use crate::kubernetes::subset::is_within;
 use crate::resources::{cluster_labels, field_managers, owned};
@@ -112,7 +113,7 @@ impl<'a> Objects<'a> {
 
     /// Reads an object of this store. Another object of that name is an error.
     pub(super) async fn read<K: Object>(&self, namespace: &str, name: &str) -> Result<Option<K>, Blocker> {
-        match self.api::<K>(namespace).get_opt(name).await.map_err(|error| failed::<K>("read", namespace, name, &error))? {
+        match self.api::<K>(namespace).find(name).await.map_err(|error| failed::<K>("read", namespace, name, &error))? {
             Some(object) if !self.owns(&object) => Err(Reason::NameTaken.because(format!(
                 "{} {name} in namespace {namespace} does not belong to this store, so the operator does not change it: rename or delete it",
                 K::kind(&())
@@ -149,10 +150,10 @@ impl<'a> Objects<'a> {
     /// Deletes an object if it belongs to this store.
     pub(super) async fn delete<K: Object>(&self, namespace: &str, name: &str) -> kube::Result<()> {
         let api = self.api::<K>(namespace);
-        let Some(found) = api.get_opt(name).await?.filter(|found| self.owns(found)) else { return Ok(()) };
+        let Some(found) = api.find(name).await?.filter(|found| self.owns(found)) else { return Ok(()) };
         let preconditions = Some(Preconditions { uid: found.uid(), resource_version: None });
         match api.delete(name, &DeleteParams { preconditions, ..DeleteParams::default() }).await {
-            Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
+            Err(kube::Error::Api(status)) if is_absent(&status) || status.is_conflict() => Ok(()),
             deleted => deleted.map(drop),
         }
     }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use super::blocker::{Blocker, Reason};
 use super::objects::{CONCURRENCY, Objects, failed};
+use crate::kubernetes::absence::Find;
 
 #[derive(Default)]
 pub(super) struct Tokens {
@@ -20,7 +21,7 @@ pub(super) struct Tokens {
 impl Tokens {
     pub(super) async fn read(objects: &Objects<'_>, blockers: &mut Vec<Blocker>) -> Self {
         let (api, entries) = (objects.api::<Secret>(objects.namespace), &objects.resource.spec.security.tokens);
-        let reads: Vec<_> = entries.iter().map(|entry| api.get_opt(&entry.secret_name)).collect();
+        let reads: Vec<_> = entries.iter().map(|entry| api.find(&entry.secret_name)).collect();
         let secrets: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).collect().await;
         let mut tokens = Self::default();
         for (TokenSecret { user, secret_name }, secret) in entries.iter().zip(secrets) {

@@ -162,7 +162,7 @@ pub(crate) async fn list<K: Resource<DynamicType = ()>>(
 
 /// Reads a resource that may not exist.
 pub(crate) async fn get<K: Resource<DynamicType = ()>>(server: &Server, name: &str) -> Result<Option<Value>, Failure> {
-    let read = server.read(&format!("read the {}", K::kind(&())), api::<K>(server).get_opt(name)).await?;
+    let read = server.read(&format!("read the {}", K::kind(&())), connect::find(api::<K>(server), name)).await?;
     Ok(read.map(|resource| json!(resource)))
 }
 

@@ -210,6 +210,14 @@ impl Display for ApiError {
     }
 }
 
+/// Reads an object that may not exist. Unlike `get_opt`, this fails if its kind is not installed.
+pub(crate) async fn find<K: Clone + DeserializeOwned + Debug>(api: Api<K>, name: &str) -> Result<Option<K>, Error> {
+    match api.get(name).await {
+        Err(Error::Api(status)) if is_absent(&status) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
 /// Returns whether a 404 refers to the object, and not to its kind.
 fn is_absent(status: &Status) -> bool {
     status.code == 404 && status.details.as_ref().is_some_and(|details| !details.name.is_empty())

@@ -12,7 +12,7 @@ use kube::api::{Api, ListParams};
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::connect::{ApiError, Server, with_timeout};
+use crate::connect::{self, ApiError, Server, with_timeout};
 
 /// Used if the Lease has no duration.
 const DEFAULT_DURATION_S: i32 = 15;
@@ -137,7 +137,7 @@ async fn find(server: &Server, now: Timestamp) -> Result<Operator, ApiError> {
 async fn lease(server: &Server, deployment: &Deployment, selector: &str, now: Timestamp) -> Result<Operator, ApiError> {
     let namespace = deployment.namespace().unwrap_or_default();
     let name = variable(deployment, "ANNULUS_LEASE_NAME").unwrap_or_else(|| deployment.name_any());
-    let lease = with_timeout(Api::<Lease>::namespaced(server.client.clone(), &namespace).get_opt(&name)).await?;
+    let lease = with_timeout(connect::find(Api::<Lease>::namespaced(server.client.clone(), &namespace), &name)).await?;
     let spec = lease.and_then(|lease| lease.spec).unwrap_or_default();
     if is_renewed(&spec, now) {
         return Ok(Operator::Working);

@@ -5,6 +5,7 @@ use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, Resource, ResourceExt};
 
 use super::error::{Error, failed};
+use crate::kubernetes::absence::is_absent;
 use crate::kubernetes::caches::Caches;
 use crate::stores::Stores;
 
@@ -33,7 +34,7 @@ pub(super) fn controller<K: Resource>(object: &K) -> Option<&OwnerReference> {
 pub(super) fn ignore_gone(response: kube::Result<()>, what: &'static str, name: &str) -> Result<(), Error> {
     match response {
         Ok(()) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
+        Err(kube::Error::Api(status)) if is_absent(&status) || status.is_conflict() => Ok(()),
         Err(error) => Err(failed("deleted", what, name)(error)),
     }
 }

@@ -32,6 +32,7 @@ use serde_json::json;
 use super::model::{Leftovers, Observed};
 use super::observe::addresses;
 use super::plan::{Action, Plan, Step, Stop};
+use crate::kubernetes::absence::Find;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::subset::is_within;
 use crate::resources::{self, ADMIN_PORT, Facts, MemberName, field_managers, requests};
@@ -294,7 +295,7 @@ impl Cluster<'_> {
         is_owned: bool,
     ) -> Result<(), Error> {
         let name = &member.name;
-        let Some(existing) = api.get_opt(name).await.map_err(failed("read", what, name))? else { return Ok(()) };
+        let Some(existing) = api.find(name).await.map_err(failed("read", what, name))? else { return Ok(()) };
         let has_owner = existing.owner_references().iter().any(|owner| owner.uid == self.facts.uid);
         if !has_owner && let Some(owner) = controller(&existing) {
             let whose = format!("{} {} controls it", owner.kind, owner.name);

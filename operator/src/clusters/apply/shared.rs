@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use super::error::{Error, failed};
 use super::executor::{Executor, controller, ignore_gone, of_uid};
 use crate::custom_resources::roles::serving;
+use crate::kubernetes::absence::Find;
 use crate::kubernetes::caches::{Cache, Caches};
 use crate::kubernetes::subset::is_within;
 use crate::queue::Key;
@@ -103,7 +104,7 @@ where
     let (name, namespace) = (wanted.name_any(), wanted.namespace().unwrap_or_default());
     let api = Api::<K>::namespaced(executor.client.clone(), &namespace);
     // Check the owner first, because a forced apply would take over any object with this name.
-    let existing = api.get_opt(&name).await.map_err(failed("read", what, &name))?;
+    let existing = api.find(&name).await.map_err(failed("read", what, &name))?;
     if let Some(existing) = &existing
         && !is_ours(facts, existing)
     {

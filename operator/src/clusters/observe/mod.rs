@@ -38,6 +38,7 @@ use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
 use crate::custom_resources::hibernation::hibernates;
 use crate::custom_resources::roles::served_names;
 use crate::custom_resources::security_settings::{self, Settings};
+use crate::kubernetes::absence::Find;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::sidecars;
 use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts, Isolation, Network};
@@ -325,7 +326,7 @@ where
     let names: Vec<String> = names.difference(&listed).cloned().collect();
     let reads = names.into_iter().map(|name| {
         let api = api.clone();
-        async move { api.get_opt(&name).await }
+        async move { api.find(&name).await }
     });
     let read: Vec<_> = stream::iter(reads).buffered(CONCURRENT_REQUESTS).collect().await;
     read.into_iter().filter_map(|object| object.map(|object| object.map(Arc::new)).transpose()).collect()

@@ -85,8 +85,8 @@ async fn missing_permission_differs_from_missing_crd() {
     secrets.list(&ListParams::default()).await.unwrap();
     let stores = Api::<StorageCluster>::all(client);
     let missing = refusal(stores.list(&ListParams::default()).await);
-    // The response is plain text instead of a `Status`, so kube reports a code without a reason.
-    assert!(missing.code == 404 && !missing.is_not_found(), "{missing:?}");
+    // The response is plain text instead of a `Status`, so it lacks the reason of an absent object.
+    assert!(missing.code == 404 && missing.reason != "NotFound", "{missing:?}");
     assert_eq!(cluster.faults_counted("missing"), 1);
 }
 
