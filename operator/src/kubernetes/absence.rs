@@ -1,4 +1,4 @@
-//! Tells an object that does not exist from other responses with the status 404.
+//! Distinguishes an object that does not exist from other responses with the status 404.
 //!
 //! A proxy in front of the API server, or a CRD that is not installed, also returns 404. That says nothing about the
 //! object. kube's `get_opt` and `is_not_found` accept every 404, so the operator uses this module instead.
