@@ -23,9 +23,9 @@ SECONDS_PER_REQUEST = 1 / 400
 PERIODS = 3
 PATIENCE_SECONDS = 120
 # The function that polls the tasks of clients. Other threads and timers are outside it, and their work depends on the clock.
-EDGE = "<annulus_node::client_tasks::Sliced<F> as core::future::future::Future>::poll"
+EDGE = "<annulus_node::client_tasks::Sliced<*> as core::future::future::Future>::poll"
 # A client's task sometimes runs a round of the lane.
-ROUND = "annulus_node::runtime::rounds::Rounds::round"
+ROUND = "<annulus_node::runtime::rounds::Rounds>::round"
 # No checkpoint starts, ticks are rare, and no request counts as slow.
 SETTINGS = {"LANES": "1", "ELECTION_TIMEOUT": "10s", "OVERLAY_MAX_AGE": "1d", "SLOW_REQUEST_THRESHOLD": "1m"}
 RULE = 'spec: {subjects: [{user: load}], allow: [{keys: "", can: [read, write]}]}'
