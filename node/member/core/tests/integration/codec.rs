@@ -9,7 +9,7 @@ use annulus_core::lane::{LogPosition, Operation, Reply};
 use annulus_core::map::change::Entry as MapEntry;
 use annulus_core::map::{Map, RECORD_KEY, machine::Machine};
 use annulus_core::message::{Body, Chunk, PeerMessage, Stream};
-use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, keyspace};
+use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, keyspace, restore};
 use annulus_core::replica::{Configuration, GroupRecord};
 use annulus_core::state::{MemoryState, State, TableId};
 use annulus_core::wal::{self, read_groups, write_groups};
@@ -295,4 +295,34 @@ fn a_chunk_without_an_epoch_is_still_read() {
     let chunk = Chunk { stream, number: 5, records, last };
     assert_eq!(PeerMessage::read(&mut reader), Ok(PeerMessage { group: GroupId(7), body: Body::Chunk(chunk) }));
     assert_eq!(reader.end(), Ok(()));
+}
+
+#[test]
+fn a_keyspace_can_be_written_after_a_restore_with_the_highest_version() {
+    let of_keyspace = |command| Command::Keyspace(keyspace::Name::DEFAULT, command);
+    let store = vec![
+        Command::Restore(restore::Command::Begin { id: 1, time_ms: 0, version_base: 0 }),
+        Command::Restore(restore::Command::Finish { id: 1, version_base: u64::MAX }),
+        of_keyspace(keyspace::Command::Create(Default::default())),
+    ];
+    // The id of a load is the version of its first entry.
+    let loads = [
+        keyspace::Load::Begin { restore: 1, mode: keyspace::LoadMode::New, settings: Default::default() },
+        keyspace::Load::Finish { id: 2, tally: Default::default(), version_base: u64::MAX },
+    ];
+    let put = keyspace::Action::Put { key: "a".into(), value: Some("1".into()), lease: Some(0), with_previous: false };
+    let txn = keyspace::Txn { comparisons: Vec::new(), then: vec![put], otherwise: Vec::new() };
+    for mut commands in [store, loads.map(|load| of_keyspace(keyspace::Command::Load(load))).into()] {
+        commands.push(of_keyspace(keyspace::Command::Txn(txn.clone())));
+        let (mut state, mut revisions) = (MemoryState::default(), Vec::new());
+        let mut partition = Partition::load(&state, TableId { group: GroupId(1), generation: 1 }).unwrap();
+        for (index, command) in (2..).zip(commands) {
+            let entry = Entry { clock_ms: 0, rules: Rules::Third, command };
+            if let Applied::Keyspace(applied) = partition.apply(&mut state, index, entry.encode()).unwrap() {
+                revisions.push(applied.response.header.revision);
+            }
+            partition.check(&state).unwrap();
+        }
+        assert!(matches!(revisions[..], [.., restored, written] if written == restored + 1), "{revisions:?}");
+    }
 }

@@ -30,8 +30,8 @@ use crate::partition::keyspace::request::{Load, LoadMode};
 use crate::partition::keyspace::response::{Failure, Loaded};
 use crate::partition::keyspace::summary::{Keyspace, Loading, Stage};
 use crate::partition::moment::apply::Moments;
-use crate::partition::restore::LAST_STEP;
 use crate::partition::restore::apply::Restore;
+use crate::partition::restore::{LAST_STEP, MAX_VERSION_BASE};
 use crate::partition::table::Error;
 
 /// Time after its last command at which a load is removed, unless it belongs to the restore of the store.
@@ -88,7 +88,7 @@ impl<'a> Loader<'a> {
             Load::Finish { .. } if loading.mode == LoadMode::Store => loading.step = LAST_STEP,
             Load::Finish { version_base, .. } => {
                 self.check_replaceable(name, loading.mode)?;
-                let revision = self.activate(id, version.max(*version_base));
+                let revision = self.activate(id, version.max(MAX_VERSION_BASE.min(*version_base)));
                 store_restore.raise_versions(&mut self.context, revision - version);
                 return Ok(Loaded::Serving);
             }
@@ -229,7 +229,7 @@ impl Editor<'_> {
         if has_shortcut(&head) {
             self.context.delete(shortcut_key(self.keyspace.id, key, position));
         }
-        self.keyspace.revision = self.keyspace.revision.max(revision);
+        self.keyspace.revision = self.keyspace.revision.max(revision.min(MAX_VERSION_BASE));
         Ok(())
     }
 

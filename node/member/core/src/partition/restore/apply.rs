@@ -10,7 +10,7 @@ use crate::partition::context::Context;
 use crate::partition::keys::KeyEditor;
 use crate::partition::record::RESTORE;
 use crate::partition::restore::codec::{decode_progress, encode_progress};
-use crate::partition::restore::command::{Command, Progress, Stage};
+use crate::partition::restore::command::{Command, MAX_VERSION_BASE, Progress, Stage};
 use crate::partition::table::{Error, Table};
 use crate::partition::values;
 
@@ -66,7 +66,8 @@ impl Restore {
             }
             Command::Finish { id, version_base } if before.is_loading(id) => {
                 self.progress.stage = Stage::Finished;
-                self.progress.version_base = version_base.max(before.version_base.saturating_add(1));
+                self.progress.version_base =
+                    version_base.min(MAX_VERSION_BASE).max(before.version_base.saturating_add(1));
                 effect = LoadEffect::Finish(self.version_at(context.version() - before.version_base));
             }
             Command::Cancel if before.is_unfinished() => {

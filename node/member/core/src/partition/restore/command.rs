@@ -5,6 +5,8 @@ use annulus_types::record::Record;
 /// Distance between the highest version of a backup and the new versions of the restored store. The old store has not
 /// issued this many versions in one partition since the backup.
 pub const VERSION_GAP: u64 = 1 << 32;
+/// A restore continues at most at this version, so that later versions and revisions can't overflow. The API accepts far less.
+pub(crate) const MAX_VERSION_BASE: u64 = 1 << 62;
 /// The step after all keys were loaded.
 pub const LAST_STEP: u64 = u64::MAX;
 
