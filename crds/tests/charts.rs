@@ -420,7 +420,7 @@ fn a_parent_chart_can_disable_each_chart() {
         let _ = std::fs::remove_file(&link);
         std::os::unix::fs::symlink(chart(name).canonicalize().unwrap(), link).unwrap();
     }
-    let dependency = |name: &str| json!({"name": name, "version": "0.1.0", "condition": format!("{name}.enabled")});
+    let dependency = |name: &str| json!({"name": name, "version": env!("CARGO_PKG_VERSION"), "condition": format!("{name}.enabled")});
     let metadata = json!({"apiVersion": "v2", "name": "around", "version": "1.0.0",
                        "dependencies": [dependency("annulus-operator"), dependency("annulus-crds")]});
     std::fs::write(parent.join("Chart.yaml"), metadata.to_string()).unwrap();

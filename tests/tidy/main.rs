@@ -15,6 +15,7 @@ mod rust;
 mod suites;
 mod syntax;
 mod types;
+mod versions;
 mod wording;
 
 /// Fails with the whole list unless it is empty.

@@ -50,13 +50,3 @@ fn the_smallest_example_is_short() {
     let text = std::fs::read_to_string(charts().join("examples/minimal.yaml")).unwrap();
     assert!(text.lines().count() <= 25);
 }
-
-#[test]
-fn chart_versions_match_the_crate_version() {
-    for chart in ["annulus-crds", "annulus-operator"] {
-        let about = &documents(&charts().join(chart).join("Chart.yaml"))[0];
-        for field in ["version", "appVersion"] {
-            assert_eq!(about[field], env!("CARGO_PKG_VERSION"), "{chart}: {field}");
-        }
-    }
-}

@@ -91,7 +91,7 @@ impl Metrics {
         registry.register("locks_held", "Locks currently held", sampled.locks.clone());
         registry.register("locks_lost", "Locks that were lost", sampled.lost.clone());
         registry.register("renewals_failed", "Failed lock renewals", renewals_failed.clone());
-        registry.register("build", "The sidecar's version", Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]));
+        registry.register("build", "The sidecar's version", Info::new(vec![("version", annulus_api::VERSION)]));
         Self {
             registry,
             requests,
@@ -157,7 +157,7 @@ mod tests {
             "annulus_sidecar_locks_held 2",
             "annulus_sidecar_locks_lost_total 1",
             "annulus_sidecar_retries_total 9",
-            concat!("annulus_sidecar_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1"),
+            &format!("annulus_sidecar_build_info{{version=\"{}\"}} 1", annulus_api::VERSION),
             "# EOF",
         ] {
             assert!(text.contains(line), "{line}\nin\n{text}");

@@ -116,7 +116,7 @@ pub(super) fn kept(edge: &Edge, source: Option<SocketAddr>) -> Result<Response, 
         }
     });
     let kept = Kept {
-        version: env!("CARGO_PKG_VERSION").into(),
+        version: annulus_api::VERSION.into(),
         owner: edge.locks.owner().into(),
         cluster: edge.client.directory().current().map(|table| Id(table.ring.cluster)),
         locks: locks.collect(),

@@ -56,3 +56,6 @@ pub mod watch;
 pub use bounded_list::BoundedList;
 pub use id::Id;
 pub use page::Page;
+
+/// The version of Annulus. The crate `annulus-client` has another number, so it must report this one.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
