@@ -1,4 +1,4 @@
-//! Enforces the limits of the policy: quotas of prefixes, and requests per second of subjects. See docs/limits.md.
+//! Enforces the limits of the policy: quotas of prefixes, and requests per second of subjects. See docs/quotas.md.
 //!
 //! ```text
 //!  partitions ──exact counts──▶ collector ◀──demand of each subject── every member, once a second
