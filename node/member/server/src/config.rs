@@ -35,6 +35,9 @@ pub use self::origins::Origins;
 pub use self::security::Tls;
 use crate::budgets::Budgets;
 
+/// Port of `admin_listen` if that setting is not given.
+pub(crate) const DEFAULT_ADMIN_PORT: u16 = 7170;
+
 /// An error while loading the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -396,7 +399,7 @@ impl Partial {
 
     fn complete(self) -> Result<Config, Error> {
         let client_listen = self.client_listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7070)));
-        let admin_listen = self.admin_listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7170)));
+        let admin_listen = self.admin_listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], DEFAULT_ADMIN_PORT)));
         let peer_listen = self.peer_listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7270)));
         let name = self.name.filter(|name| !name.is_empty());
         let budgets = Budgets::of_process();

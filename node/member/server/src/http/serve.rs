@@ -39,6 +39,7 @@ use super::state::resources::{Resources, SERVER};
 use super::watch::{self, cors};
 use super::{backup, etcd, insight, txn};
 use crate::client_tasks::{self, Sliced};
+use crate::config::DEFAULT_ADMIN_PORT;
 use crate::metrics::Metrics;
 use crate::router::{Router, timing};
 use crate::security::InEffect;
@@ -357,8 +358,8 @@ impl<R: Router + 'static> Edge<R> {
         let description = Route::OpenApi.path();
         if self.port == Port::Client && Route::of(Port::Admin.into(), path) != Route::Unknown {
             let detail = format!(
-                "there is no `{shown}` on this client port; use the admin port (7071 by default); {description} describes \
-                 both"
+                "there is no `{shown}` on this client port; use the admin port ({DEFAULT_ADMIN_PORT} by default); \
+                 {description} describes both"
             );
             return Problem::new(Kind::UnknownPath, detail);
         }
