@@ -97,6 +97,21 @@ fn an_unknown_path_points_to_the_api_description() {
 }
 
 #[test]
+fn an_admin_path_on_the_client_port_names_the_default_admin_port() {
+    client_port(async |server| {
+        let problem = server.get("/admin/v1/status").await.problem(404, "unknown-path");
+        assert!(problem["detail"].as_str().unwrap().contains("the admin port (7170 by default)"), "{problem}");
+    });
+}
+
+#[test]
+fn the_api_description_names_the_limit_on_streams() {
+    let limit = annulus_http::server::MAX_STREAMS;
+    let text = format!("{},{:03} streams at a member", limit / 1000, limit % 1000);
+    assert!(annulus_api::openapi::DESCRIPTION.contains(&text), "paths.json must contain `{text}`");
+}
+
+#[test]
 fn an_unsupported_method_is_405_with_allow() {
     client_port(async |server| {
         for (request, allow) in [
