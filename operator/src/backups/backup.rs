@@ -151,7 +151,8 @@ fn write(backup: &StorageBackup, observed: &Observed, plan: &mut Plan) {
     let pending_since_s = report::seconds(status.pending_since.as_deref()).unwrap_or(now_s);
     let (phase, cause) = if phase == phases::PENDING && plan.step.is_none() && now_s - pending_since_s >= MAX_PENDING_S
     {
-        (phases::FAILED, Cause::new("NotStarted", format!("the backup waited for 10 minutes: {}", cause.message)))
+        let message = format!("the backup waited for {} minutes: {}", MAX_PENDING_S / 60, cause.message);
+        (phases::FAILED, Cause::new("NotStarted", message))
     } else {
         (phase, cause)
     };

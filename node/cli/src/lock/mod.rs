@@ -252,8 +252,9 @@ impl<'a> Runner<'a> {
         if !left {
             eprintln!(
                 "annulus: the store has not confirmed that this command left the queue of the lock {}. It removes the command from the \
-                 queue within 10 s.",
-                self.name
+                 queue within {} s.",
+                self.name,
+                annulus_types::lock::PLACE_KEPT_MS / 1000
             );
         }
     }

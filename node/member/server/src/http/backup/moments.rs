@@ -36,7 +36,8 @@ async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut RequestBody) -> Resu
     if (1..=MAX_KEEP_MS).contains(&keep_ms) {
         return Ok(keep_ms);
     }
-    let detail = format!("`keep_ms` must be from 1 to {MAX_KEEP_MS} (24 hours); nothing was changed");
+    let hours = MAX_KEEP_MS / 3_600_000;
+    let detail = format!("`keep_ms` must be from 1 to {MAX_KEEP_MS} ({hours} hours); nothing was changed");
     Err(Problem::new(Kind::InvalidTtl, detail).with("limit", MAX_KEEP_MS))
 }
 
