@@ -132,7 +132,7 @@ pub fn unimplemented(path: &str, format: Format) -> Status {
         ("auth/", "manage access with `annulus access` and `annulus security`"),
         ("maintenance/hash", "compare the replicas with `annulus check`"),
         ("leader", "the store places its leaders itself, and `annulus status` shows them"),
-        ("maintenance/downgrade", "change the release by restarting each `annulus node` in turn"),
+        ("maintenance/downgrade", "change the release by restarting one `annulus node` at a time"),
     ];
     let path = path.to_ascii_lowercase();
     match REMEDIES.iter().find(|(part, _)| path.contains(part)) {

@@ -178,7 +178,7 @@ impl From<Failure> for Status {
             Failure::Blocked => Self::TIMED_OUT,
             Failure::NoKeyspace => unmet("the keyspace does not exist; create it with `annulus keyspaces create`"),
             Failure::KeyspaceExists => unmet("the keyspace already exists"),
-            Failure::TooManyKeyspaces => unmet("the partition has no room for another keyspace; delete an unused one"),
+            Failure::TooManyKeyspaces => unmet("the partition is at its limit of keyspaces; delete an unused one"),
             Failure::Replaced => Self::new(Code::Unavailable, "the keyspace was restored or created again; retry"),
             Failure::ComparesTooMuch => Self::invalid(format!(
                 "the comparisons read more than {MAX_COMPARED_KEYS} keys, 14000 values or 64 MiB; compare less"

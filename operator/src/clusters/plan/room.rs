@@ -81,8 +81,8 @@ pub(super) fn room_for_more(observed: &Observed, view: &StoreView, now: u32, wan
     }
     let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
     let message = format!(
-        "{wanted} replicas of each key instead of {now} need about {} MiB more, but the members have room for \
-         {} MiB (10% of each disk, up to 1 GiB, is reserved): raise spec.storage.size or spec.replicas, or set \
+        "{wanted} replicas of each key instead of {now} need about {} MiB more, but the members have only \
+         {} MiB free (10% of each disk, up to 1 GiB, is reserved): raise spec.storage.size or spec.replicas, or set \
          spec.replicationFactor back",
         mib(more),
         mib(free)
@@ -120,7 +120,7 @@ fn message(leaving: &[&str], moving: u64, free: u64, left: &[&Disk<'_>]) -> Stri
     let (who, holds) = (leaving.join(", "), if leaving.len() == 1 { "holds" } else { "hold" });
     let (moving, free) = (mib(moving), mib(free));
     let room = format!(
-        "{who} {holds} about {moving} MiB, but the remaining members have room for {free} MiB (10% of each \
+        "{who} {holds} about {moving} MiB, but the remaining members have only {free} MiB free (10% of each \
          disk, up to 1 GiB, is reserved)"
     );
     match left.iter().find(|disk| disk.members.len() > 1) {

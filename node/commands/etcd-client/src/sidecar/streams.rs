@@ -262,7 +262,7 @@ impl Stream {
                 Ok(Action::Replace(bytes)) => parts.push(bytes),
                 Ok(Action::Skip) => {}
                 Ok(Action::Reconnect) => {
-                    result = Err(Status::new(Code::Unavailable, "the member has no room for the watches").into());
+                    result = Err(Status::new(Code::Unavailable, "the member can't accept more watches").into());
                 }
                 Err(status) => result = Ok(Err(status)),
             }
