@@ -5,6 +5,7 @@ mod compare;
 mod etcd;
 mod imports;
 mod incidents;
+mod init;
 mod keys;
 mod locks;
 mod membership;

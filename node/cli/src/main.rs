@@ -15,6 +15,7 @@ mod data;
 mod export;
 mod history;
 mod import;
+mod init;
 mod insight;
 mod interrupt;
 mod key_output;
@@ -68,6 +69,7 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Dev(dev) => block_on(annulus_dev::run(dev)),
         Command::Node(node) => node::run(node),
+        Command::Init(init) => block_on(init::run(init)),
         Command::Sidecar(sidecar) => block_on(sidecar::run(*sidecar)),
         Command::Put(put) => block_on(data::put(put)),
         Command::Get(get) => block_on(data::get(get)),

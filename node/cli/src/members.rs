@@ -133,6 +133,11 @@ fn spec(address: &str, status: Status, cluster: ClusterId, weight: Option<u32>) 
             status.name
         )));
     }
+    spec_of(address, status, weight)
+}
+
+/// Converts a node's status to a member spec. `weight` replaces the node's own.
+pub(crate) fn spec_of(address: &str, status: Status, weight: Option<u32>) -> Result<MemberSpec, Failure> {
     let (Some(client_address), Some(peer_address), Some(admin_address)) =
         (status.client_address, status.peer_address, status.admin_address)
     else {

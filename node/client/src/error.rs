@@ -130,6 +130,12 @@ impl Error {
         matches!(self, Self::Unavailable { reason, .. } if reason.contains(RESTORING))
     }
 
+    /// Whether a node was reached that belongs to no store yet.
+    pub fn is_uninitialised(&self) -> bool {
+        let Self::Unavailable { reason, .. } = self else { return false };
+        UNINITIALISED.iter().any(|text| reason.contains(text))
+    }
+
     /// Whether the store is a standby, which serves only stale reads.
     pub fn is_standby(&self) -> bool {
         matches!(self, Self::Unavailable { reason, .. } if reason.contains(STANDBY))
@@ -172,6 +178,8 @@ pub(crate) const TLS_FAILED: &str = "TLS failed: ";
 const DISK_FULL: &str = "HTTP status 507";
 /// Substring of the reason if a restore is unfinished.
 const RESTORING: &str = "only after its restore has finished";
+/// Substrings of the reason if a node has no store: since 0.4.0, and before.
+const UNINITIALISED: [&str; 2] = ["belongs to no store yet", "has not been bootstrapped"];
 /// Substrings of the reason if the store is not a primary.
 const STANDBY: &str = "the store is a standby";
 const FORMER_PRIMARY: &str = "the store is no longer the primary";

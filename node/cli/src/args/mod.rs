@@ -3,6 +3,7 @@
 mod backup;
 mod bulk;
 mod data;
+mod init;
 mod lock;
 mod members;
 mod node;
@@ -35,6 +36,7 @@ pub(crate) use backup::{
 };
 pub(crate) use bulk::{Export, Import, ImportFormat, Touch};
 pub(crate) use data::{ConsistencyLevel, Delete, Get, Put, Scan, Source};
+pub(crate) use init::Init;
 pub(crate) use lock::{Elect, Lock, LockedCommand, Tied};
 pub(crate) use members::{Add, Change, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
 pub(crate) use node::Node;
@@ -98,7 +100,7 @@ impl Cli {
 }
 
 /// Command names of other stores and shells, each with the command to suggest.
-const COMMAND_SUGGESTIONS: [(&str, &str); 14] = [
+const COMMAND_SUGGESTIONS: [(&str, &str); 15] = [
     ("set", "put"),
     ("list", "scan"),
     ("ls", "scan"),
@@ -113,6 +115,7 @@ const COMMAND_SUGGESTIONS: [(&str, &str); 14] = [
     ("scrub", "check"),
     ("du", "usage"),
     ("slowlog", "slow"),
+    ("bootstrap", "init"),
 ];
 
 /// Returns the long name of `argument` if it is an option of [`Connect`].
@@ -186,6 +189,8 @@ pub(crate) enum Command {
     Dev(Dev),
     /// Run one member of a store
     Node(Node),
+    /// Create a store from running nodes, outside Kubernetes
+    Init(Init),
     /// Serve the store on an application's localhost, and renew the application's locks
     Sidecar(Box<sidecar::Arguments>),
     /// Set the value of a key

@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_client::{Builder, Client};
 use clap::Args;
 use tokio::runtime::Handle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::credentials::Credentials;
 use crate::exit::Failure;
@@ -13,6 +13,8 @@ use crate::input;
 
 /// Time without a response from the store after which a command prints a notice.
 const NOTICE_AFTER: Duration = Duration::from_secs(1);
+/// Timeout of the request that finds the reason for that notice.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Connection options.
 #[derive(Debug, Args)]
@@ -40,10 +42,19 @@ impl Connect {
     pub fn watch(&self, client: &Client) {
         let Ok(runtime) = Handle::try_current() else { return };
         let (waiting, endpoints) = (client.clone(), self.endpoint.join(", "));
+        let first = self.endpoint.first().cloned().unwrap_or_default();
         runtime.spawn(async move {
             sleep(NOTICE_AFTER).await;
-            if !waiting.has_found_store() {
-                eprintln!("annulus: waiting for {endpoints} to respond; --timeout limits the wait");
+            if waiting.has_found_store() {
+                return;
+            }
+            match timeout(PROBE_TIMEOUT, waiting.nodes().ring(&first)).await {
+                Ok(Err(error)) if error.is_uninitialised() => {
+                    eprintln!(
+                        "annulus: {first} has no store yet, and waits for `annulus init`; --timeout limits the wait"
+                    );
+                }
+                _ => eprintln!("annulus: waiting for {endpoints} to respond; --timeout limits the wait"),
             }
         });
     }

@@ -172,6 +172,10 @@ impl From<Error> for Failure {
             Error::Unavailable { .. } if error.is_wrong_port() => Self::Unavailable(format!(
                 "{error}\n  Nothing was changed. Set --endpoint or ANNULUS_ENDPOINT to a client port (7070 by default)."
             )),
+            Error::Unavailable { .. } if error.is_uninitialised() => Self::Unavailable(format!(
+                "{error}\n  To create a new store, run `annulus init` with the admin addresses of all its nodes. If the store \
+                 exists, use one of its members as the endpoint."
+            )),
             Error::Unavailable { .. } if error.is_restoring() || error.is_standby() || error.is_former_primary() => {
                 Self::Unavailable(error.to_string())
             }

@@ -46,6 +46,7 @@ pub(crate) fn entry(error: &Error) -> Option<&str> {
         Error::Unavailable { .. } if crate::problem::is_rate_limited(error) => "rate-limited",
         Error::Unavailable { overloaded: true, .. } => "overloaded",
         Error::Unavailable { .. } if error.is_tls_failure() || error.is_wrong_port() => CANNOT_CONNECT,
+        Error::Unavailable { .. } if error.is_uninitialised() => "not-bootstrapped",
         Error::Unavailable { .. } if error.is_restoring() => "restoring",
         Error::Unavailable { .. } if error.is_standby() => "standby",
         Error::Unavailable { .. } if error.is_former_primary() => "not-primary",

@@ -7,10 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use annulus_access::{
-    ALL_KEYSPACES, Can, ClientTls, Clients, FullPolicy, Grant, MIN_TOKEN_BYTES, MemberTlsStep, PrefixRule, Rule,
-    Subject, Token,
-};
+use annulus_access::{ClientTls, Clients, FullPolicy, MIN_TOKEN_BYTES, MemberTlsStep, Token};
 use annulus_client::{Builder, Client};
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
@@ -92,12 +89,7 @@ impl Tls {
                 policy.tokens.retain(|other| other.user != ADMIN);
                 policy.tokens.push(token.clone());
             }
-            policy.rules.insert(ADMIN.to_owned(), admin_rule());
-            // Below its format level, the store would reject the whole policy.
-            if let Some(rules) = &mut full.prefix_rules {
-                let allow = vec![Grant::keys("", &[Can::Read, Can::Write])];
-                rules.insert(ADMIN.to_owned(), PrefixRule::new(vec![Subject::user(ADMIN)], ALL_KEYSPACES, allow));
-            }
+            rules::allow_everything(full, ADMIN);
             rules::edit(full, |all| {
                 all.retain(|name, _| !name.starts_with(FILE_PREFIX));
                 all.extend(rules.iter().map(|(name, rule)| (format!("{FILE_PREFIX}{name}"), rule.clone())));
@@ -127,11 +119,6 @@ impl Tls {
              annulus access list\n"
         )
     }
-}
-
-fn admin_rule() -> Rule {
-    let (keys, locks) = (Grant::keys("", &[Can::Read, Can::Write]), Grant::locks("", &[Can::Hold, Can::Inspect]));
-    Rule { subjects: vec![Subject::user(ADMIN)], allow: vec![Grant::store(&[Can::Admin]), keys, locks] }
 }
 
 #[cfg(test)]

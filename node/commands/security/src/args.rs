@@ -11,6 +11,9 @@ use annulus_command::input;
 use annulus_command::output::Format;
 use clap::{Args, Subcommand};
 
+/// Lifetime of the certificates of members and users.
+pub(crate) const DEFAULT_LIFETIME: &str = "365d";
+
 /// Arguments of `certs`.
 #[derive(Debug, Args)]
 #[command(
@@ -35,7 +38,7 @@ pub struct Certs {
     #[arg(long)]
     pub renew: bool,
     /// Lifetime of new certificates
-    #[arg(long, default_value = "365d", value_parser = input::duration, value_name = "DURATION")]
+    #[arg(long, default_value = DEFAULT_LIFETIME, value_parser = input::duration, value_name = "DURATION")]
     pub lifetime: Duration,
     /// The members' --tls-member-name [default: as in member.crt, or member.annulus.internal]
     #[arg(long, value_name = "NAME", value_parser = dns_name)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use annulus_access::{
-    Can, FullPolicy, KeyspaceRule, KeyspaceRules, LimitRule, LimitRules, PrefixRule, PrefixRules, Rights, Rule,
-    RuleIndex, Subject,
+    ALL_KEYSPACES, Can, FullPolicy, Grant, KeyspaceRule, KeyspaceRules, LimitRule, LimitRules, PrefixRule, PrefixRules,
+    Rights, Rule, RuleIndex, Subject,
 };
 use annulus_crds::limits::Limits;
 use serde_json::{Value, json};
@@ -39,6 +39,17 @@ pub(crate) fn of(full: &FullPolicy) -> Rules {
         rules.entry(name.clone()).or_default().limits = Some(rule.clone());
     }
     rules
+}
+
+/// Adds a rule with the name of `user`, which gives that user all rights.
+pub fn allow_everything(full: &mut FullPolicy, user: &str) {
+    let keys = || Grant::keys("", &[Can::Read, Can::Write]);
+    let allow = vec![Grant::store(&[Can::Admin]), keys(), Grant::locks("", &[Can::Hold, Can::Inspect])];
+    full.policy.rules.insert(user.to_owned(), Rule { subjects: vec![Subject::user(user)], allow });
+    // Below its format level, the store would reject the whole policy.
+    if let Some(rules) = &mut full.prefix_rules {
+        rules.insert(user.to_owned(), PrefixRule::new(vec![Subject::user(user)], ALL_KEYSPACES, vec![keys()]));
+    }
 }
 
 /// Changes the rules of a policy.

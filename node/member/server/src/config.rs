@@ -36,7 +36,7 @@ pub use self::security::Tls;
 use crate::budgets::Budgets;
 
 /// Port of `admin_listen` if that setting is not given.
-pub(crate) const DEFAULT_ADMIN_PORT: u16 = 7170;
+pub const DEFAULT_ADMIN_PORT: u16 = 7170;
 
 /// An error while loading the configuration.
 #[derive(Debug, thiserror::Error)]

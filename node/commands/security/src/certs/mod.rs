@@ -10,11 +10,12 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use annulus_command::exit::Failure;
+use annulus_command::input;
 use annulus_command::output::{self, shell_word};
 use annulus_tls::issue::{self, Authority, BACKDATED_S, Pair, Validity};
 use annulus_tls::{Certificate, DEFAULT_MEMBER_NAME, operator_name, unix_time};
 
-use crate::args::Certs;
+use crate::args::{Certs, DEFAULT_LIFETIME};
 use folder::Folder;
 
 const CA_LIFETIME_S: i64 = 3650 * 24 * 3600;
@@ -28,6 +29,28 @@ pub struct Entry {
     /// `created`, `renewed` or `kept`.
     outcome: &'static str,
     certificate: Certificate,
+}
+
+impl Entry {
+    /// Whether this run has written the certificate.
+    pub fn is_new(&self) -> bool {
+        self.outcome != "kept"
+    }
+
+    /// Returns the hosts of a member's certificate. They follow the member name.
+    pub fn hosts(&self) -> &[String] {
+        self.certificate.names.get(1..).unwrap_or_default()
+    }
+
+    /// Whether clients accept the certificate at this host.
+    pub fn covers(&self, host: &str) -> bool {
+        covers(self.hosts(), host)
+    }
+}
+
+fn covers(hosts: &[String], host: &str) -> bool {
+    let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
+    hosts.iter().any(|name| name == host || Some(name) == wildcard.as_ref())
 }
 
 /// Updates the folder, and prints its certificates and their use.
@@ -80,6 +103,21 @@ pub fn update(arguments: &Certs, now_s: i64) -> Result<Vec<Entry>, Failure> {
         entries.push(issuer.ensure(&format!("user-{user}"), &[], |ca| ca.user(user, validity))?);
     }
     Ok(entries)
+}
+
+/// As [`update`] with the default options and one user, but keeps the earlier hosts. Returns the certificate of the members.
+pub fn add_hosts(dir: &Path, added: &[String], user: &str) -> Result<Entry, Failure> {
+    let existing = Folder::lock(dir)?.read("member")?.as_ref().and_then(parse);
+    let mut hosts = Vec::from_iter(existing.into_iter().flat_map(|certificate| certificate.names).skip(1));
+    for host in added {
+        if !covers(&hosts, host) {
+            hosts.push(host.clone());
+        }
+    }
+    let lifetime = input::duration(DEFAULT_LIFETIME).expect("the default is valid");
+    let (dir, users) = (dir.to_owned(), vec![user.to_owned()]);
+    let entries = update(&Certs { dir, hosts, users, renew: false, lifetime, member_name: None }, unix_time())?;
+    Ok(entries.into_iter().find(|entry| entry.name == "member").expect("every folder has a member's certificate"))
 }
 
 /// Whether the folder has a CA that can issue certificates at this time.

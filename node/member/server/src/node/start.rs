@@ -260,7 +260,7 @@ async fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     let identity = volume.identity.get();
-    log_start(&identity, &config);
+    log_start(&identity, &config, volume.map.is_some());
     let shared = new_shared(&identity, volume.map.as_ref());
     shared.set_phase(map_file::read_phase(&*volume.disk)?);
     let (stopping, stop_seen) = watch::channel(false);
@@ -322,10 +322,14 @@ async fn serve(
     Ok(())
 }
 
-fn log_start(identity: &Identity, config: &Config) {
+fn log_start(identity: &Identity, config: &Config, has_map: bool) {
     tracing::info!(
-        member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes, "starting"
+        member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes,
+        version = annulus_api::VERSION, "starting"
     );
+    if !has_map {
+        tracing::info!(admin_address = %config.admin_advertise, "{}", crate::router::WAITS_FOR_STORE);
+    }
 }
 
 /// Starts both sides of the links, and the monitor that chooses their paths.

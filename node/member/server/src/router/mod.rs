@@ -194,6 +194,10 @@ pub struct DiskSpace {
     pub data_bytes: u64,
 }
 
+/// The state of a node without a map, for its log, its readiness and its errors. Clients look for the first words.
+pub(crate) const WAITS_FOR_STORE: &str = "this node belongs to no store yet: it waits for `annulus init` or `annulus members add`, \
+                                          or on Kubernetes for the operator";
+
 /// The reason why a bootstrap failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {

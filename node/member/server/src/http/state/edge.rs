@@ -20,7 +20,7 @@ use super::port::Port;
 use super::resources::Resources;
 use crate::activity::sampler::Sampler;
 use crate::http::protocol::query;
-use crate::router::Router;
+use crate::router::{Router, WAITS_FOR_STORE};
 use crate::transactions::Transactions;
 
 /// Maximum time for which a request waits until a new store has a format level, and the interval of its checks.
@@ -68,10 +68,7 @@ impl<R: Router> Edge<R> {
 
     /// Returns the current map, or the problem `not-bootstrapped`.
     pub(crate) fn map(&self) -> Result<Arc<Map>, Problem> {
-        self.router.map().ok_or_else(|| {
-            let detail = "the store has not been bootstrapped, or this member has not received its map yet";
-            Problem::temporary(Kind::NotBootstrapped, detail)
-        })
+        self.router.map().ok_or_else(|| Problem::temporary(Kind::NotBootstrapped, WAITS_FOR_STORE))
     }
 
     /// Checks that all members support `what`, which was added with this format level.

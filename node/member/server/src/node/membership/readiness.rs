@@ -4,6 +4,7 @@ use annulus_core::map::Map;
 use annulus_core::membership::Unsettled;
 use annulus_core::recovery::{Phase, Rejection};
 
+use crate::router::WAITS_FOR_STORE;
 use crate::runtime::Links;
 
 /// Maximum number of members that a reason names.
@@ -11,9 +12,7 @@ const MAX_NAMED: usize = 8;
 
 pub(super) fn describe(unsettled: Unsettled, links: &Links, map: Option<&Map>) -> String {
     match unsettled {
-        Unsettled::NoMap => {
-            "this member belongs to no cluster yet: it waits for its bootstrap, or to be added".to_owned()
-        }
+        Unsettled::NoMap => WAITS_FOR_STORE.to_owned(),
         Unsettled::Removed => "this member was removed from its store".to_owned(),
         Unsettled::Behind { replicas, of } => {
             let peers = links.states();
