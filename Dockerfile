@@ -18,12 +18,16 @@ FROM scratch AS prebuilt
 COPY target/images/bin /binaries
 
 FROM ${BINARIES} AS binaries
+WORKDIR /empty
 
 # A member: `annulus node`, with its settings in ANNULUS_* and its data in a volume at /var/lib/annulus.
 FROM scratch AS node
 COPY --from=binaries /binaries/annulus /annulus
+# Docker gives a new volume the owner of this folder.
+COPY --from=binaries --chown=65532:65532 /empty /var/lib/annulus
 USER 65532:65532
-EXPOSE 7070 7071 7072
+# The default ports for clients, administrators and other members.
+EXPOSE 7070 7170 7270
 ENTRYPOINT ["/annulus"]
 CMD ["node"]
 
