@@ -496,6 +496,8 @@ fn extra_objects_are_rendered_as_templates() {
     assert_eq!(only(&documents, "ConfigMap")["metadata"]["name"], "annulus-operator-extra");
     let notes = only(&documents, "Notes")["text"].as_str().unwrap();
     assert!(notes.contains("Next steps") && notes.contains("rollout status deployment/annulus-operator"), "{notes}");
+    // Here, Helm's capabilities lack the CRDs, as they do just after their installation.
+    assert!(!notes.contains("Install the CRDs"), "{notes}");
 }
 
 #[test]
