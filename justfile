@@ -10,7 +10,7 @@ all:
 
 # Check the formatting, lints, dependencies and documentation of all languages.
 check:
-    cargo xtest fmt clippy clippy-long deny doc shellcheck ruff ruff-format mypy mypy-client eslint gofmt go-vet staticcheck
+    cargo xtest fmt clippy clippy-long deny doc manual shellcheck actionlint clang-tidy ruff ruff-format mypy mypy-client eslint gofmt go-vet staticcheck
 
 # Run the quick tests: of all crates, or of one with `just test annulus-core`.
 test crate="":
@@ -31,6 +31,19 @@ e2e:
 # Build annulus/node:TAG and annulus/operator:TAG into target/images/*.tar, without Docker.
 images tag="dev":
     TAG={{tag}} charts/images
+
+# Build all files of a release into target/dist. `just release --help` lists the options.
+release *options:
+    charts/release/release.py {{options}}
+
+# Build the manual as a site into target/manual. Requires mdBook.
+manual:
+    charts/release/manual_site.py
+
+# Check that the command line and the Rust client compile for macOS. Requires `pip install cargo-zigbuild ziglang`.
+macos:
+    rustup target add aarch64-apple-darwin
+    cargo-zigbuild check --locked --target aarch64-apple-darwin --package annulus --package annulus-client --all-features
 
 # Lint and test the Helm charts.
 charts:

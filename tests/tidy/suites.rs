@@ -134,7 +134,9 @@ fn readmes_two_commands_are_the_ones_that_ci_runs() {
 fn every_shell_script_is_linted() {
     let steps = text(Path::new("tests/check/src/steps.rs")).expect("the table of steps is text");
     let step = steps.lines().find(|line| line.contains("\"shellcheck .")).expect("a step runs ShellCheck");
-    let is_script = |file: &&PathBuf| text(file).is_some_and(|text| text.starts_with("#!/usr/bin/env bash"));
+    let is_script = |file: &&PathBuf| {
+        text(file).is_some_and(|text| ["#!/usr/bin/env bash", "#!/bin/sh"].iter().any(|start| text.starts_with(start)))
+    };
     let is_linted = |file: &PathBuf| step.split([' ', '"']).any(|word| Path::new(word) == file);
     let files = files();
     let missing = files.iter().filter(is_script).filter(|file| !is_linted(file));

@@ -127,6 +127,9 @@ const JAVASCRIPT: &str = "node/clients/javascript";
 const GO: &str = "node/clients/go";
 const KSTATUS: &str = "tests/kstatus";
 
+const BUILD_OPERATOR: Build =
+    Build { name: "build-operator", command: "cargo build --profile test --example api_server --bin annulus-operator" };
+
 /// Builds the releases in `released/` in the target folder.
 pub(crate) const BUILD_RELEASED: &str = "tests/compatibility/released binary";
 
@@ -198,10 +201,7 @@ pub(crate) const STEPS: &[Step] = &[
             Tool::Promtool,
             Tool::Namespaces,
         ],
-        build: Some(Build {
-            name: "build-operator",
-            command: "cargo build --profile test --example api_server --bin annulus-operator",
-        }),
+        build: Some(BUILD_OPERATOR),
         inputs: Some(Inputs {
             package: "annulus",
             paths: &[
@@ -215,6 +215,16 @@ pub(crate) const STEPS: &[Step] = &[
                 "tests/monitoring",
             ],
         }),
+        ..CLIENT
+    },
+    Step {
+        name: "release",
+        // It packs the programs of the test build. `.ci/kubernetes` builds the static ones if it has the time.
+        command: "python3 tests/release/check_release.py",
+        needs: &[Tool::Python, Tool::Node, Tool::Helm, Tool::Mdbook, Tool::Systemd, Tool::Root],
+        build: Some(BUILD_OPERATOR),
+        // Nearly every file is an input.
+        inputs: None,
         ..CLIENT
     },
     Step {
@@ -292,8 +302,21 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "shellcheck",
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images charts/train tests/buckets tests/campaign tests/compatibility/released tests/etcd/cluster tests/etcd/programs tests/etcd/run tests/slow/run",
+        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images charts/release/debian/postinst charts/release/debian/postrm charts/release/debian/prerm charts/release/publish charts/train tests/buckets tests/campaign tests/compatibility/released tests/etcd/cluster tests/etcd/programs tests/etcd/run tests/release/emulated tests/slow/run",
         needs: &[Tool::Shellcheck],
+        ..CHECK
+    },
+    Step { name: "actionlint", command: "actionlint", needs: &[Tool::Actionlint], ..CHECK },
+    Step {
+        name: "clang-tidy",
+        command: "clang-tidy --quiet --checks=bugprone-*,cert-* --warnings-as-errors=* charts/name_lookup.c -- -std=c2x -Wall -Wextra",
+        needs: &[Tool::ClangTidy],
+        ..CHECK
+    },
+    Step {
+        name: "manual",
+        command: "python3 -B charts/release/manual_site.py",
+        needs: &[Tool::Python, Tool::Mdbook],
         ..CHECK
     },
     Step {
@@ -304,7 +327,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "ruff-format",
-        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/etcd tests/instructions tests/monitoring tests/slow",
+        command: "ruff format --check --no-cache charts node/clients tests/browser tests/clients tests/etcd tests/instructions tests/monitoring tests/release tests/slow",
         needs: &[Tool::Ruff],
         ..CHECK
     },
@@ -440,6 +463,8 @@ pub(crate) const SEPARATE_CHECKS: &[(&str, &str)] = &[
     ("the long campaign of faults", "tests/campaign"),
     ("backups to MinIO and SeaweedFS", "tests/buckets ANNULUS"),
     ("real programs on the etcd API", "tests/etcd/run ANNULUS"),
+    ("the arm64 binary of a release", "tests/release/emulated FOLDER"),
+    ("the build for macOS", "just macos"),
     ("known vulnerabilities", "cargo deny check advisories"),
 ];
 
@@ -497,6 +522,9 @@ mod tests {
                     "charts",
                     "dashboards",
                     "shellcheck",
+                    "actionlint",
+                    "clang-tidy",
+                    "manual",
                     "ruff",
                     "ruff-format",
                     "mypy"

@@ -25,6 +25,12 @@ pub(crate) enum Tool {
     Promtool,
     Strace,
     Valgrind,
+    Mdbook,
+    Actionlint,
+    ClangTidy,
+    Systemd,
+    /// The rights of root, without a user namespace.
+    Root,
     /// The right to create namespaces of Linux, and the program `ip`.
     Namespaces,
     /// The commit of the last release. A shallow clone or a source archive lacks it.
@@ -55,6 +61,11 @@ impl Tool {
             Tool::Promtool => "promtool",
             Tool::Strace => "strace",
             Tool::Valgrind => "valgrind",
+            Tool::Mdbook => "mdBook",
+            Tool::Actionlint => "actionlint",
+            Tool::ClangTidy => "clang-tidy",
+            Tool::Systemd => "systemd",
+            Tool::Root => "root",
             Tool::Namespaces => "iproute2 with user namespaces",
             Tool::History => "the git history",
         }
@@ -85,6 +96,11 @@ impl Tool {
             Tool::Promtool => "promtool --version",
             Tool::Strace => "strace --output=/dev/null true",
             Tool::Valgrind => "valgrind --version",
+            Tool::Mdbook => "mdbook --version",
+            Tool::Actionlint => "actionlint --version",
+            Tool::ClangTidy => "clang-tidy --version",
+            Tool::Systemd => "systemd-analyze --version",
+            Tool::Root => "unshare --net --mount ip link set lo up",
             Tool::Namespaces => "unshare --map-root-user --net --mount --pid --fork --mount-proc ip link set lo up",
             Tool::History => "tests/compatibility/released commit",
         }
@@ -113,6 +129,11 @@ impl Tool {
             Tool::Prometheus | Tool::Promtool => "apt install prometheus",
             Tool::Strace => "apt install strace",
             Tool::Valgrind => "apt install valgrind",
+            Tool::Mdbook => "cargo install --locked mdbook",
+            Tool::Actionlint => "go install github.com/rhysd/actionlint/cmd/actionlint@latest",
+            Tool::ClangTidy => "apt install clang-tidy",
+            Tool::Systemd => "apt install systemd",
+            Tool::Root => "sudo --preserve-env --shell",
             Tool::Namespaces => "apt install iproute2 util-linux mount",
             Tool::History => "git fetch --unshallow",
         }
