@@ -1,0 +1,23 @@
+name: Tools
+description: Installs the versions of the languages that the project requires, and Helm.
+runs:
+  using: composite
+  steps:
+  - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
+    shell: bash
+  - uses: actions/setup-python@v6
+    with:
+      python-version-file: .python-version
+  - uses: actions/setup-node@v7
+    with:
+      node-version: 26
+  - uses: actions/setup-go@v6
+    with:
+      go-version-file: node/clients/go/go.mod
+      cache: false
+  - uses: actions/setup-java@v5
+    with:
+      distribution: temurin
+      java-version: 25
+  - run: CGO_ENABLED=0 go install helm.sh/helm/v3/cmd/helm@v3.22.0
+    shell: bash
