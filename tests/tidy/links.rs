@@ -37,6 +37,20 @@ fn the_readme_is_short_and_links_to_every_page() {
     assert_none("pages without a link in README.md", pages.filter(|page| !links.contains(page)).collect());
 }
 
+#[test]
+fn the_navigation_lists_every_page_once() {
+    let summary = Path::new("docs/SUMMARY.md");
+    let listed = Vec::from_iter(links(&page(summary)).iter().map(|link| normalize(&summary.with_file_name(link))));
+    let is_page =
+        |file: &Path| file != summary && [Some(Path::new("docs")), Some(Path::new(""))].contains(&file.parent());
+    let pages = files_with_extension("md").into_iter().filter(|file| is_page(file));
+    let wrong = pages.filter(|page| listed.iter().filter(|link| *link == page).count() != 1);
+    assert_none(
+        "pages that docs/SUMMARY.md does not list once",
+        wrong.map(|page| page.display().to_string()).collect(),
+    );
+}
+
 /// Finds the paths of documentation pages in any text.
 fn references(source: &str) -> impl Iterator<Item = &str> {
     let words = source.split(|character| !is_anchor_character(character) && !"/.#".contains(character));

@@ -16,7 +16,7 @@ use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
 /// The suite has its own cluster and images, so it skips the lines that start like this.
-const PREPARED: [&str; 2] = ["kind ", "charts/images"];
+const PREPARED: &str = "kind ";
 /// A block that ends with one of these commands only reads. It is repeated, because the test is faster than a reader.
 const REPEATED: [&str; 3] = ["kubectl logs ", "annulus locks ", "annulus scan "];
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(420);
@@ -44,7 +44,7 @@ fn steps(page: &str) -> Vec<Step<'_>> {
     for block in page.split("```").skip(1).step_by(2) {
         match block.split_once('\n') {
             Some(("sh", lines)) => {
-                let lines = lines.lines().filter(|line| !PREPARED.iter().any(|start| line.starts_with(start)));
+                let lines = lines.lines().filter(|line| !line.starts_with(PREPARED));
                 steps.push(Step { commands: Vec::from_iter(lines).join("\n"), expected: "" });
             }
             Some(("text", lines)) => steps.last_mut().expect("output follows a command").expected = lines,
