@@ -71,6 +71,7 @@ async fn runs_at_the_same_time_create_one_store_and_later_runs_change_nothing() 
     shell.check(&machines.init(&[0, 1, 2], "--partitions 16"), 1, "its number of partitions is 8, not 16");
     shell.check(&machines.init(&[0, 1, 2], "--replicas 1"), 1, "annulus members replicas 1");
     shell.check(&machines.init(&[3, 0, 1], ""), 1, &format!("annulus members add {}", machines.addresses(3)[1]));
+    shell.check(&machines.init(&[0, 1, 2], "--tls certs"), 1, "belongs to an open store");
     shell.run(&machines.init(&[3], "--partitions 1"), 0);
     shell.check(&machines.init(&[0, 1, 2, 3], ""), 1, "belongs to cluster");
     assert_eq!(machines.shell(2).run("get k", 0).0, "v");
@@ -112,6 +113,8 @@ async fn a_store_with_tls_is_never_open_and_keeps_its_rules() {
     shell.run("get k", 1);
     shell.run("get k --ca certs/ca.crt", 1);
     shell.check(&machines.init(&[0, 1, 2], ""), 1, "requires TLS");
+    shell.check(&machines.init(&[0, 1, 2], "--tls other"), 1, "has a certificate already");
+    assert!(!machines.folder.path().join("other").exists());
 
     shell.run("access delete owner --ca certs/ca.crt --cert certs/admin.crt --cert-key certs/admin.key", 0);
     let (output, notices) = shell.run(&init, 0);

@@ -53,7 +53,10 @@ pub(crate) async fn run(arguments: args::Init) -> Result<(), Failure> {
             "{replicas} replicas need {replicas} nodes, but the command names {count}"
         )));
     }
-    let tls = arguments.tls.as_deref().map(|folder| Tls::prepare(folder, &arguments.nodes)).transpose()?;
+    let tls = match &arguments.tls {
+        Some(folder) => Some(Tls::prepare(folder, &arguments.nodes).await?),
+        None => None,
+    };
     let builder = tls.as_ref().map_or_else(|| arguments.credentials.builder(&addresses), |tls| tls.builder(&addresses));
     let client = builder.build()?;
     let admin = client.admin_at(addresses.iter().map(String::as_str))?.with_deadline(PLAN_DEADLINE);
@@ -163,10 +166,10 @@ impl Run {
                     return Err(refused(&format!("the node at {address} requires TLS"), remedy));
                 }
                 Err(error) if error.is_denied() => return Err(error.into()),
-                Err(error) => {
+                Err(_) => {
                     let remedy =
                         format!("Name the `admin_listen` of each node. Its default port is {DEFAULT_ADMIN_PORT}.");
-                    return Err(refused(&format!("{address} is not the admin port of a node ({error})"), &remedy));
+                    return Err(refused(&format!("{address} is not the admin port of a node"), &remedy));
                 }
             }
         }

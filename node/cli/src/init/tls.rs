@@ -7,18 +7,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use annulus_access::{Clients, FullPolicy};
-use annulus_client::{Builder, Client};
+use annulus_client::{Builder, Client, Error};
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::shell_word;
 use annulus_security::policy::Editor;
 use annulus_security::{certs, rules};
+use futures_util::future::join_all;
 use http::uri::Authority;
 
 use super::decide::{Node, host, refused};
 
 /// Name of the first user, and of its rule.
 const OWNER: &str = "owner";
+const SECURE_LATER: &str = "To secure an existing store, see docs/security.md#securing-a-store-outside-kubernetes";
 
 /// The folder with the certificates.
 #[derive(Debug)]
@@ -30,7 +32,8 @@ pub(super) struct Tls {
 
 impl Tls {
     /// Creates the missing certificates, and prints what the nodes need if theirs is new.
-    pub(super) fn prepare(folder: &Path, addresses: &[Authority]) -> Result<Self, Failure> {
+    pub(super) async fn prepare(folder: &Path, addresses: &[Authority]) -> Result<Self, Failure> {
+        check_running_nodes(folder, addresses).await?;
         let member = certs::add_hosts(folder, &Vec::from_iter(addresses.iter().map(host)), OWNER)?;
         let tls = Self { folder: folder.to_owned(), member };
         if tls.member.is_new() {
@@ -56,7 +59,7 @@ impl Tls {
     pub(super) fn check(&self, node: &Node) -> Result<(), Failure> {
         if node.status.security().is_none_or(|security| security.clients != Clients::Authenticated) {
             let remedy = match node.status.cluster {
-                Some(_) => "It has a store already. Secure that with `annulus security set`.",
+                Some(_) => SECURE_LATER,
                 None => "Restart it with --clients Authenticated, or `clients: Authenticated` in its configuration.",
             };
             return Err(refused(&format!("{node} accepts clients without credentials"), remedy));
@@ -100,4 +103,24 @@ impl Tls {
     fn word(&self, name: &str) -> String {
         shell_word(&self.folder.join(name))
     }
+}
+
+/// Rejects running nodes for which new certificates would be harmful: those of an open store, and those of another CA.
+async fn check_running_nodes(folder: &Path, addresses: &[Authority]) -> Result<(), Failure> {
+    let plain = Client::builder(addresses.iter().map(Authority::as_str)).build()?.nodes();
+    let statuses = join_all(addresses.iter().map(|address| plain.status(address.as_str()))).await;
+    for (address, status) in addresses.iter().zip(statuses) {
+        match status {
+            Ok(status) if status.cluster.is_some() => {
+                return Err(refused(&format!("{} at {address} belongs to an open store", status.name), SECURE_LATER));
+            }
+            Err(Error::Refused(problem)) if problem.is_denied() && !folder.join("ca.crt").exists() => {
+                let reason =
+                    format!("the node at {address} has a certificate already, but {} has no CA", shell_word(folder));
+                return Err(refused(&reason, "Give --tls the folder in which the node's certificate was created."));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
