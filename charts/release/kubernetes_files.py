@@ -10,6 +10,7 @@ from release_folder import ROOT, SUMMARY, VERSION, Release, replaced, run, sha25
 
 CHARTS = ("annulus-crds", "annulus-operator")
 NAMESPACE = "annulus-system"
+OLDEST_KUBERNETES = "1.30.0"
 HEADER = f"""# Annulus {VERSION}: the custom resources and the operator, with the default values of their charts.
 #
 #   kubectl apply --server-side -f install.yaml
@@ -33,7 +34,8 @@ def charts(release: Release) -> None:
             for values in (chart / "values.yaml", chart / "templates/_values.tpl"):
                 write(values, replaced(values.read_text(), "repository: annulus/", f"repository: {release.registry}/"))
         run("helm", "package", chart, "--destination", release.folder)
-        rendered.append(run("helm", "template", name, release.folder / f"{name}-{VERSION}.tgz", "--namespace", NAMESPACE))
+        package = release.folder / f"{name}-{VERSION}.tgz"
+        rendered.append(run("helm", "template", name, package, "--namespace", NAMESPACE, "--kube-version", OLDEST_KUBERNETES))
     # Helm does not manage these objects.
     helm_labels = re.compile(r"^ *(helm\.sh/chart: .*|app\.kubernetes\.io/managed-by: \"?Helm\"?)\n", re.MULTILINE)
     write(release.folder / "install.yaml", helm_labels.sub("", "".join(rendered)))

@@ -52,7 +52,7 @@ class Release:
 
         def normalise(entry: tarfile.TarInfo) -> tarfile.TarInfo:
             mode = 0o755 if entry.mode & 0o100 else 0o644
-            return entry.replace(mtime=self.time, mode=mode, uid=0, gid=0, uname="", gname="")
+            return entry.replace(mtime=self.time, mode=mode, uid=0, gid=0, uname="", gname="", deep=False)
 
         archive = self.folder / name
         with gzip.GzipFile(archive, "wb", compresslevel=6, mtime=0) as packed, tarfile.open(fileobj=packed, mode="w") as tar:

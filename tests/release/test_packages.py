@@ -107,8 +107,11 @@ class Kubernetes(ReleaseCase):
         architectures = [file.stem.split("-")[-1] for file in RELEASE.glob("node-image-*")]
         images = {self.image(name, architecture) for name in ("node", "operator") for architecture in architectures}
         self.assertEqual([image.rsplit("/")[-1] for image in sorted(images)], [f"node:{VERSION}", f"operator:{VERSION}"])
-        named = re.compile(r"[a-z][\w./-]*/(?:node|operator):[\w.]+")
-        for text in ((RELEASE / "install.yaml").read_text(), self.shell(f"helm template annulus-operator-{VERSION}.tgz")):
+        named = re.compile(r"(?:image|value): (?:\"|\S+:-)([\w./-]+/(?:node|operator):[\w.]+)")
+        for text in (
+            (RELEASE / "install.yaml").read_text(),
+            self.shell(f"helm template --kube-version 1.30.0 annulus-operator-{VERSION}.tgz"),
+        ):
             self.assertEqual(set(named.findall(text)), images)
         self.assertEqual(named.findall((RELEASE / "compose.yaml").read_text()), [min(images)])
 
