@@ -474,7 +474,7 @@ spec:
                 nullable: true
                 type: string
               imagePullPolicy:
-                description: Image pull policy, as in a container.
+                description: 'Pull policy of the image. Default: Always for the tag latest, otherwise IfNotPresent.'
                 enum:
                 - Always
                 - IfNotPresent
@@ -1337,7 +1337,14 @@ spec:
                     - message: url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; for a folder, set volume
                       rule: '!has(self.url) || self.url.matches(''^(s3|gs|az)://[^/@]+(/.*)?$'')'
                   promote:
-                    description: Kind of a promotion.
+                    description: |-
+                      Makes the standby a primary. Afterwards, you can remove spec.standby.
+
+                      - Planned: waits until the primary has handed over, and loses no write. See spec.handOver.
+                      - Forced: starts from status.role.lastPoint. All later writes are lost, and the old primary stops. The store must first have followed without this value.
+                      - Separate: starts from status.role.lastPoint as a copy, for example for a drill. The primary continues.
+
+                      Default: the store stays a standby.
                     enum:
                     - Planned
                     - Forced

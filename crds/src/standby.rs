@@ -26,14 +26,7 @@ pub struct Standby {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::duration")]
     pub delay: Option<String>,
-    /// Makes the standby a primary. Afterwards, you can remove spec.standby.
-    ///
-    /// - Planned: waits until the primary has handed over, and loses no write. See spec.handOver.
-    /// - Forced: starts from status.role.lastPoint. All later writes are lost, and the old primary stops. The store must
-    ///   first have followed without this value.
-    /// - Separate: starts from status.role.lastPoint as a copy, for example for a drill. The primary continues.
-    ///
-    /// Default: the store stays a standby.
+    // The schema of an optional enum has the description of its type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promote: Option<Promote>,
     /// Lets a store follow although it has writes that the archive lacks, and deletes them. status.standby.message
@@ -43,7 +36,14 @@ pub struct Standby {
     pub discard_writes: Option<i64>,
 }
 
-/// Kind of a promotion.
+/// Makes the standby a primary. Afterwards, you can remove spec.standby.
+///
+/// - Planned: waits until the primary has handed over, and loses no write. See spec.handOver.
+/// - Forced: starts from status.role.lastPoint. All later writes are lost, and the old primary stops. The store must
+///   first have followed without this value.
+/// - Separate: starts from status.role.lastPoint as a copy, for example for a drill. The primary continues.
+///
+/// Default: the store stays a standby.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promote {
     /// After the primary has handed over.

@@ -105,8 +105,7 @@ pub struct StorageClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// Pull policy of the image: Always, IfNotPresent or Never. Default: Always for the tag latest, otherwise
-    /// IfNotPresent.
+    // The schema of an optional enum has the description of its type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
     /// Size and storage class of the members' volumes.
@@ -198,7 +197,7 @@ impl StorageClusterSpec {
     }
 }
 
-/// Image pull policy, as in a container.
+/// Pull policy of the image. Default: Always for the tag latest, otherwise IfNotPresent.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullPolicy {
     /// Pull whenever a pod starts.
