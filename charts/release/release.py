@@ -2,6 +2,7 @@
 """Builds all files of a release into one folder. docs/releases.md lists them, and the tools that they need."""
 
 import argparse
+import importlib.util
 import os
 import platform
 import re
@@ -43,6 +44,8 @@ def check_tools(architectures: list[str]) -> None:
     if own_architecture() not in architectures:
         compilers[f"qemu-{MACHINES[architectures[0]]}"] = "apt install qemu-user"
     missing = [f"{tool}: {remedy}" for tool, remedy in (TOOLS | compilers).items() if not shutil.which(tool)]
+    if not importlib.util.find_spec("pip"):
+        missing.append("pip: python3 -m ensurepip")
     for target in (f"{MACHINES[name]}-unknown-linux-gnu" for name in architectures if shutil.which("rustc")):
         if not Path(run("rustc", "--print", "target-libdir", "--target", target).strip()).is_dir():
             missing.append(f"Rust for {target}: rustup target add {target}")
@@ -55,7 +58,7 @@ def check_folder(folder: Path) -> None:
     if not folder.exists():
         return
     checksums = folder / CHECKSUMS
-    known = {CHECKSUMS, *checksums.read_text().split()} if checksums.is_file() else set()
+    known = {CHECKSUMS, *checksums.read_text().split()} if checksums.is_file() and any(folder.glob("annulus-crds-*.tgz")) else set()
     if not folder.is_dir() or any(file.name not in known for file in folder.iterdir()):
         raise ReleaseError(f"{folder} has files that are not part of a release; choose an empty folder")
 
@@ -63,7 +66,7 @@ def check_folder(folder: Path) -> None:
 def programs(release: Release, architecture: str, prebuilt: Path | None) -> Path:
     """Writes the images and the symbols of an architecture, and returns its complete `annulus`."""
     out = release.scratch / architecture
-    settings = {"ARCH": architecture, "OUT": str(out), "TAG": VERSION, "REGISTRY": release.registry}
+    settings = {"IMAGE_ARCH": architecture, "IMAGE_FOLDER": str(out), "IMAGE_REGISTRY": release.registry, "TAG": VERSION}
     if prebuilt:
         run("charts/images", "from", prebuilt, **settings)
         (out / "bin").mkdir()

@@ -3,6 +3,9 @@ description: Installs the versions of the languages that the project requires, a
 runs:
   using: composite
   steps:
+  # The builds need more disk space than a runner has free.
+  - run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup
+    shell: bash
   - run: rustup toolchain install 1.100 --profile default && rustup default 1.100
     shell: bash
   - uses: actions/setup-python@v6

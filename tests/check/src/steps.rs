@@ -221,7 +221,16 @@ pub(crate) const STEPS: &[Step] = &[
         name: "release",
         // It packs the programs of the test build. `.ci/kubernetes` builds the static ones if it has the time.
         command: "python3 tests/release/check_release.py",
-        needs: &[Tool::Python, Tool::Node, Tool::Helm, Tool::Mdbook, Tool::Systemd, Tool::Root],
+        needs: &[
+            Tool::Python,
+            Tool::Node,
+            Tool::Helm,
+            Tool::Mdbook,
+            Tool::Systemd,
+            Tool::Dpkg,
+            Tool::Etcdctl,
+            Tool::Root,
+        ],
         build: Some(BUILD_OPERATOR),
         // Nearly every file is an input.
         inputs: None,

@@ -29,6 +29,8 @@ pub(crate) enum Tool {
     Actionlint,
     ClangTidy,
     Systemd,
+    Dpkg,
+    Etcdctl,
     /// The rights of root, without a user namespace.
     Root,
     /// The right to create namespaces of Linux, and the program `ip`.
@@ -65,6 +67,8 @@ impl Tool {
             Tool::Actionlint => "actionlint",
             Tool::ClangTidy => "clang-tidy",
             Tool::Systemd => "systemd",
+            Tool::Dpkg => "dpkg",
+            Tool::Etcdctl => "etcdctl",
             Tool::Root => "root",
             Tool::Namespaces => "iproute2 with user namespaces",
             Tool::History => "the git history",
@@ -100,6 +104,8 @@ impl Tool {
             Tool::Actionlint => "actionlint --version",
             Tool::ClangTidy => "clang-tidy --version",
             Tool::Systemd => "systemd-analyze --version",
+            Tool::Dpkg => "dpkg --version",
+            Tool::Etcdctl => "etcdctl version",
             Tool::Root => "unshare --net --mount ip link set lo up",
             Tool::Namespaces => "unshare --map-root-user --net --mount --pid --fork --mount-proc ip link set lo up",
             Tool::History => "tests/compatibility/released commit",
@@ -133,7 +139,9 @@ impl Tool {
             Tool::Actionlint => "go install github.com/rhysd/actionlint/cmd/actionlint@latest",
             Tool::ClangTidy => "apt install clang-tidy",
             Tool::Systemd => "apt install systemd",
-            Tool::Root => "sudo --preserve-env --shell",
+            Tool::Dpkg => "apt install dpkg",
+            Tool::Etcdctl => "apt install etcd-client",
+            Tool::Root => "sudo --preserve-env env \"PATH=$PATH\" bash",
             Tool::Namespaces => "apt install iproute2 util-linux mount",
             Tool::History => "git fetch --unshallow",
         }
