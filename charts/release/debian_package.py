@@ -5,7 +5,8 @@ import hashlib
 import shutil
 from pathlib import Path
 
-from release_folder import HERE, ROOT, SUMMARY, VERSION, Release, copy_documentation, run, write
+from manual_site import copy_documentation
+from release_folder import HERE, ROOT, SUMMARY, VERSION, Release, run, write
 
 FILES = {
     "annulus.service": "usr/lib/systemd/system/annulus.service",

@@ -11,15 +11,17 @@ import re
 import shutil
 import sys
 import tempfile
+from collections.abc import Callable
 from functools import partial
 from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from release_folder import ROOT, VERSION, ReleaseError, run, write
+from release_folder import ROOT, VERSION, Release, ReleaseError, run, write
 
 # Code, which has no links, or a link with its text, its path and its anchor.
 LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\[((?:[^\[\]`]|`[^`\n]*`)*)\]\(([^)#\s:]+)(#[^)\s]*)?\)", re.MULTILINE | re.DOTALL)
+SUMMARY_PAGE = ROOT / "docs/SUMMARY.md"
 COPIED = {".png", ".svg", ".yaml", ".json", ".txt"}
 CONFIGURATION = f"""[book]
 title = "Annulus {VERSION}"
@@ -38,30 +40,47 @@ smart-punctuation = false
 
 def in_site(file: Path) -> Path:
     """Returns the place of a file of the repository. mdBook makes each README the index of its folder."""
+    if file == SUMMARY_PAGE:
+        return Path(file.name)
     return file.relative_to(ROOT).with_name("index.md" if file.name == "README.md" else file.name)
 
 
-def stage(source: Path, homepage: str | None) -> None:
-    """Copies the pages of the navigation, and the files that they show."""
-    summary = ROOT / "docs/SUMMARY.md"
-    pages = {(summary.parent / link[2]).resolve() for link in LINK.finditer(summary.read_text()) if link[2]}
+def in_package(file: Path) -> Path:
+    """Returns the place of a file of the repository in the archive and in the Debian package."""
+    return file.relative_to(ROOT)
 
-    def relink(page: Path, place: Path, link: re.Match[str]) -> str:
+
+def stage(source: Path, homepage: str | None, place_of: Callable[[Path], Path]) -> None:
+    """Copies the pages of the navigation, and the files that they link to."""
+    pages = {SUMMARY_PAGE} | {(SUMMARY_PAGE.parent / link[2]).resolve() for link in LINK.finditer(SUMMARY_PAGE.read_text()) if link[2]}
+
+    def relink(page: Path, link: re.Match[str]) -> str:
         text, path, anchor = link.groups("")
         if not path:
             return link[0]
         target = (page.parent / path).resolve()
         if not target.exists():
             raise ReleaseError(f"{page.relative_to(ROOT)} links to {path}, which does not exist")
+        if target == SUMMARY_PAGE and place_of is in_site:
+            # The navigation is beside every page.
+            return text
         if target.suffix in COPIED:
-            write(source / in_site(target), target.read_bytes())
+            write(source / place_of(target), target.read_bytes())
         elif target not in pages:
             # Source code and folders are only in the repository.
             return f"[{text}]({homepage}/tree/v{VERSION}/{target.relative_to(ROOT)}{anchor})" if homepage else text
-        return f"[{text}]({os.path.relpath(in_site(target), place.parent)}{anchor})"
+        return f"[{text}]({os.path.relpath(place_of(target), place_of(page).parent)}{anchor})"
 
-    for page, place in {summary: Path("SUMMARY.md"), **{page: in_site(page) for page in pages}}.items():
-        write(source / place, LINK.sub(partial(relink, page, place), page.read_text()))
+    for page in pages:
+        write(source / place_of(page), LINK.sub(partial(relink, page), page.read_text()))
+
+
+def copy_documentation(release: Release, folder: Path) -> None:
+    """Copies the manual as Markdown, because messages refer to its pages. Adds the examples and the licences."""
+    stage(folder, release.homepage, in_package)
+    shutil.copytree(ROOT / "charts/examples", folder / "charts/examples", dirs_exist_ok=True)
+    for file in (ROOT / "LICENSE", release.folder / "DEPENDENCIES.txt"):
+        shutil.copy(file, folder)
 
 
 class Page(HTMLParser):
@@ -95,7 +114,7 @@ def build(site: Path, homepage: str | None) -> None:
     """Writes the site into a new folder. Links to source code lead to `homepage`, or become text."""
     with tempfile.TemporaryDirectory() as name:
         book = Path(name)
-        stage(book / "src", homepage)
+        stage(book / "src", homepage, in_site)
         write(book / "book.toml", CONFIGURATION)
         run("mdbook", "build", book, MDBOOK_LOG="error")
         if broken := broken_links(book / "book"):

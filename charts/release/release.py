@@ -15,7 +15,7 @@ import debian_package
 import dependency_list
 import kubernetes_files
 import manual_site
-from release_folder import HERE, MACHINES, ROOT, VERSION, Release, ReleaseError, copy_documentation, replaced, run, sha256, write
+from release_folder import HERE, MACHINES, ROOT, VERSION, Release, ReleaseError, replaced, run, sha256, write
 
 CHECKSUMS = "SHA256SUMS"
 TOOLS = {
@@ -85,8 +85,7 @@ def archive(release: Release, architecture: str, binary: Path) -> Path:
     name = f"annulus-{VERSION}-linux-{architecture}"
     folder = release.scratch / f"archive-{architecture}" / name
     write(folder / "annulus", binary.read_bytes(), 0o755)
-    copy_documentation(release, folder)
-    shutil.copytree(ROOT / "charts/examples", folder / "charts/examples")
+    manual_site.copy_documentation(release, folder)
     return release.pack(folder.parent, f"{name}.tar.gz")
 
 

@@ -3,7 +3,6 @@
 import gzip
 import hashlib
 import os
-import shutil
 import subprocess
 import tarfile
 import tomllib
@@ -81,13 +80,6 @@ def replaced(text: str, old: str, new: str) -> str:
     if old not in text:
         raise ReleaseError(f"a source file no longer has the text `{old}`")
     return text.replace(old, new)
-
-
-def copy_documentation(release: Release, folder: Path) -> None:
-    """Copies the licences, and the pages of the manual, to which messages refer."""
-    shutil.copytree(ROOT / "docs", folder / "docs")
-    for file in (ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "LICENSE", release.folder / "DEPENDENCIES.txt"):
-        shutil.copy(file, folder)
 
 
 def sha256(file: Path) -> str:

@@ -134,6 +134,12 @@ class Documents(ReleaseCase):
         references = {entry["ref"] for entry in sbom["dependencies"]}
         self.assertLessEqual({used for entry in sbom["dependencies"] for used in entry["dependsOn"]}, references)
 
+    def test_the_pages_of_the_archive_link_to_its_own_files(self) -> None:
+        pages = list(self.folder.glob("annulus-*/**/*.md"))
+        links = [(page, path) for page in pages for path in re.findall(r"\]\(([^):#\s]+)[)#]", page.read_text())]
+        self.assertGreater(len(links), 500)
+        self.assertEqual([f"{page.name}: {path}" for page, path in links if not (page.parent / path).exists()], [])
+
     def test_the_site_has_its_navigation_and_its_search(self) -> None:
         self.shell(f"tar -xf manual-{VERSION}.tar.gz")
         self.assertIn("docs/troubleshooting.html", self.shell(f"cat manual-{VERSION}/toc.html"))
