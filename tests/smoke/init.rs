@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use annulus_harness::{ChildGuard, Credentials, Shell, Turn, annulus, free_ports, until};
+use annulus_harness::{ChildGuard, Credentials, Http, Shell, Turn, annulus, free_ports, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -90,7 +90,7 @@ async fn a_node_reports_that_it_waits_until_all_nodes_run() {
     .await;
     let missing = &machines.addresses(1)[1];
     shell.check(&machines.init(&[0, 1], "--timeout 1s"), 4, &format!("{missing}: no connection"));
-    shell.check("status --timeout 2s", 4, "To create a new store, run `annulus init`");
+    shell.check("status --timeout 3s", 4, "To create a new store, run `annulus init`");
     shell.check(&format!("init {}", shell.endpoint), 1, "is not the admin port of a node");
     shell.check(&machines.init(&[0, 0], ""), 1, "have the same id");
     shell.check(&machines.init(&[0], "--replicas 3"), 2, "3 replicas need 3 nodes");
@@ -116,8 +116,54 @@ async fn a_store_with_tls_is_never_open_and_keeps_its_rules() {
     shell.check(&machines.init(&[0, 1, 2], "--tls other"), 1, "has a certificate already");
     assert!(!machines.folder.path().join("other").exists());
 
+    let (_new, add) = (machines.start(3, TLS), format!("members add {}", machines.addresses(3)[1]));
+    shell.check(&machines.init(&[0, 3], "--tls certs"), 1, &add);
+    shell.check(&format!("{add} {owner}"), 1, "--cert certs/admin.crt");
+
+    fs::remove_file(machines.folder.path().join("certs/ca.key")).unwrap();
     shell.run("access delete owner --ca certs/ca.crt --cert certs/admin.crt --cert-key certs/admin.key", 0);
     let (output, notices) = shell.run(&init, 0);
     assert!(output.contains("exists already") && !notices.contains("Wrote"), "{output}{notices}");
     shell.run(&format!("get k {owner}"), 1);
+}
+
+#[tokio::test]
+async fn a_wrong_peer_address_can_be_corrected_as_the_error_advises() {
+    let machines = Machines::new().await;
+    let (shell, init) = (machines.shell(0), machines.init(&[0, 1, 2], "--partitions 8"));
+    shell.write("wrong.yaml", &format!("peer_advertise: {}", machines.addresses(3)[2]));
+    let mut nodes = Vec::from([0, 1, 2].map(|node| Some(machines.start(node, ""))));
+    let mut ids = Vec::new();
+    for node in 0..3 {
+        let status = async || Http::default().get(&machines.addresses(node)[1], "/admin/v1/status").await.ok();
+        ids.push((until("the node responds", WAIT_LIMIT, status).await.json()["id"].to_string(), node));
+    }
+    // The node with the lowest id gets the request, and needs no message of the others.
+    let (_, last) = ids.into_iter().max().unwrap();
+    nodes[usize::from(last)] = None;
+    let wrong = machines.start(last, "--config wrong.yaml");
+    until("the store exists", WAIT_LIMIT, async || {
+        shell.run(&format!("{init} --timeout 1s"), 4).1.contains("the store exists").then_some(())
+    })
+    .await;
+    drop(wrong);
+
+    let (_corrected, add) = (machines.start(last, ""), format!("members add {}", machines.addresses(last)[1]));
+    shell.check(&init, 1, &add);
+    machines.shell((last + 1) % 3).run(&add, 0);
+    shell.run(&init, 0);
+}
+
+#[tokio::test]
+async fn status_does_not_take_the_member_of_another_store_for_its_own() {
+    let machines = Machines::new().await;
+    let (shell, [_first, _second, third]) = (machines.shell(0), [0, 1, 2].map(|node| machines.start(node, "")));
+    shell.run(&machines.init(&[0, 1, 2], "--partitions 8"), 0);
+    drop(third);
+    fs::remove_dir_all(machines.folder.path().join("data-2")).unwrap();
+    let _other = machines.start(2, "");
+    shell.run(&machines.init(&[2], "--partitions 1"), 0);
+    // The exit code depends on elections that may still be in progress.
+    let shown = String::from_utf8(shell.start("status").wait_with_output().unwrap().stdout).unwrap();
+    assert!(shown.contains("Another store responds at the client address of node-2"), "{shown}");
 }

@@ -160,6 +160,12 @@ pub(crate) fn spec_of(address: &str, status: Status, weight: Option<u32>) -> Res
 fn status_failure(address: &str, error: Error) -> Failure {
     let hint = "Is the node running, and is that its admin port (7170 by default)? Nothing was changed.";
     match Failure::from(error.clone()) {
+        _ if matches!(&error, Error::Refused(problem) if kind_of(problem) == Some(Kind::Forbidden)) => {
+            Failure::Refused(format!(
+                "the node at {address} has rejected these credentials. Nothing was changed.\n  A new node has no access rules yet, so \
+             it accepts only the admin certificate: add --cert certs/admin.crt --cert-key certs/admin.key."
+            ))
+        }
         failure if error.is_denied() || error.is_tls_failure() => failure,
         Failure::Usage(message) => Failure::Usage(message),
         _ => Failure::Unavailable(format!("the status of the node at {address} can't be read: {error}\n  {hint}"))

@@ -205,14 +205,17 @@ async fn learn_leaders(nodes: &Nodes, ring: &mut Ring, probes: &[Probe]) {
 async fn probe_all(nodes: &Nodes, ring: &Ring) -> Vec<Probe> {
     let mut requests = JoinSet::new();
     for (place, member) in ring::by_name(ring).into_iter().enumerate() {
-        let (nodes, address) = (nodes.clone(), member.client_address.clone());
+        let (nodes, address, cluster) = (nodes.clone(), member.client_address.clone(), ring.cluster);
         requests.spawn(async move {
             let alive = nodes.healthy(&address).await.unwrap_or(false);
+            let ring = if alive { nodes.ring(&address).await.ok() } else { None };
+            if ring.as_ref().is_some_and(|ring| ring.cluster != cluster) {
+                return (place, Probe { is_foreign: true, ..Probe::default() });
+            }
             let ready = alive && is_ready(&nodes, &address).await;
             let disk = if alive { nodes.disk(&address).await.unwrap_or_default() } else { None };
-            let ring = if alive { nodes.ring(&address).await.ok() } else { None };
             let faults = ring.map(|ring| ring.faults().to_vec()).unwrap_or_default();
-            (place, Probe { alive, ready, disk, faults })
+            (place, Probe { alive, ready, disk, faults, is_foreign: false })
         });
     }
     let mut probes = vec![Probe::default(); ring.members.len()];
@@ -288,6 +291,7 @@ fn write_text(
     };
     for line in status_health::unexplained(ring, probes, health)
         .into_iter()
+        .chain(status_health::foreign(ring, probes))
         .chain(status_health::reasons_of_cut_off(findings, health))
         .chain(damage)
         .chain(security.summary())

@@ -31,6 +31,8 @@ pub(crate) struct Probe {
     pub(crate) disk: Option<Disk>,
     /// The faults in the store that this member knows.
     pub(crate) faults: Vec<Fault>,
+    /// Whether a member of another store has responded at its address. Then `alive` is false.
+    pub(crate) is_foreign: bool,
 }
 
 /// Number of members that are asked, one after the other. During an upgrade, only some report the health.
@@ -127,10 +129,17 @@ pub(crate) fn unexplained(ring: &Ring, probes: &[Probe], health: &Health) -> Opt
     let explaining = [FindingKind::MemberDown, FindingKind::HungDisk].map(FindingKind::name);
     let explained = health.findings.iter().filter(|finding| explaining.contains(&&*finding.kind));
     let explained = Vec::from_iter(explained.flat_map(|finding| &finding.members));
-    let silent = ring::by_name(ring).into_iter().zip(probes).filter(|(_, probe)| !probe.alive);
+    let silent = ring::by_name(ring).into_iter().zip(probes).filter(|(_, probe)| !probe.alive && !probe.is_foreign);
     let silent = silent.map(|(member, _)| &member.name).filter(|name| !explained.contains(name));
     let names = Vec::from_iter(silent.map(String::as_str)).join(", ");
     (!names.is_empty()).then(|| format!("This command gets no response from the client address of {names}."))
+}
+
+/// Names the members at whose addresses another store responds.
+pub(crate) fn foreign(ring: &Ring, probes: &[Probe]) -> Option<String> {
+    let members = ring::by_name(ring).into_iter().zip(probes).filter(|(_, probe)| probe.is_foreign);
+    let names = Vec::from_iter(members.map(|(member, _)| member.name.as_str())).join(", ");
+    (!names.is_empty()).then(|| format!("Another store responds at the client address of {names}."))
 }
 
 /// Returns the reasons of the unready members that this command reaches, but the reporting member does not.

@@ -160,7 +160,7 @@ impl Directory {
 
     /// Retries the endpoints until one responds, because members may be restarting.
     async fn discover_until(&self, deadline: Instant) -> Result<Arc<Table>, Error> {
-        let mut tls_rounds = 0;
+        let (mut tls_rounds, mut uninitialised) = (0, None);
         loop {
             let mut failures = Failures::default();
             if let Some(table) = self.discover(deadline, &mut failures).await? {
@@ -168,10 +168,12 @@ impl Directory {
             }
             tls_rounds = if failures.only_tls_failed() { tls_rounds + 1 } else { 0 };
             let again_at = Instant::now() + if tls_rounds > 0 { FETCH_INTERVAL } else { DISCOVER_AGAIN_AFTER };
-            let error = failures.error();
+            // The deadline can end the last attempt before the node repeats that it has no store.
+            let error = uninitialised.filter(|_| Instant::now() >= deadline).unwrap_or_else(|| failures.error());
             if error.is_denied() || error.is_wrong_port() || tls_rounds >= MAX_TLS_ROUNDS || again_at >= deadline {
                 return Err(error);
             }
+            uninitialised = Some(error).filter(Error::is_uninitialised);
             sleep_until(again_at).await;
         }
     }

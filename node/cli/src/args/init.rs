@@ -28,7 +28,7 @@ pub(crate) struct Init {
     /// Number of replicas of each key [default: 3, or the number of nodes if that is lower]
     #[arg(long, value_name = "COUNT", value_parser = input::replicas, allow_negative_numbers = true)]
     pub(crate) replicas: Option<u32>,
-    /// Create a store that requires TLS and credentials. Creates the missing certificates in DIR, and the user `owner`
+    /// Create a store that requires TLS and credentials. Creates certificates in DIR, or adds hosts to them, and creates the user `owner`
     /// with all rights. The nodes need three of these files, so start them while `init` waits
     #[arg(long, value_name = "DIR")]
     pub(crate) tls: Option<PathBuf>,

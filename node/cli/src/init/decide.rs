@@ -4,7 +4,7 @@
 //!
 //! Two runs at the same time, or a run after a crash, must not create two stores from the same nodes. So the id is a hash of the
 //! rest of the request, which has the random ids of the nodes. Equal runs send the same request to the same node, where it is
-//! idempotent. If runs differ, the nodes reject the later one.
+//! idempotent. Runs with different nodes can both succeed, but their ids differ, so the two stores never exchange data.
 
 use std::net::IpAddr;
 
@@ -57,11 +57,9 @@ pub(super) fn decide(nodes: &[Node], shape: Shape) -> Result<Step, Failure> {
             "Name each node once. If one data folder is a copy of the other, empty it.",
         ));
     }
-    let stores = |a: &Node, b: &Node| a.status.cluster.zip(b.status.cluster).filter(|(a, b)| a != b);
-    if let Some((first, second)) = pair(nodes, |a, b| stores(a, b).is_some()) {
-        let (one, other) = stores(first, second).expect("the pair has two stores");
+    if let Some(reason) = two_stores(nodes) {
         return Err(refused(
-            &format!("{first} belongs to cluster {one}, but {second} belongs to cluster {other}"),
+            &reason,
             "Check the addresses. A node joins another store only with an empty data folder.",
         ));
     }
@@ -71,6 +69,14 @@ pub(super) fn decide(nodes: &[Node], shape: Shape) -> Result<Step, Failure> {
     check_new(nodes)?;
     let first = nodes.iter().min_by_key(|node| node.status.id).expect("there is a node");
     Ok(Step::Create(first.address.clone(), request(nodes, shape)?))
+}
+
+/// Describes two nodes that belong to different stores.
+pub(super) fn two_stores(nodes: &[Node]) -> Option<String> {
+    let stores = |a: &Node, b: &Node| a.status.cluster.zip(b.status.cluster).filter(|(a, b)| a != b);
+    let (first, second) = pair(nodes, |a, b| stores(a, b).is_some())?;
+    let (one, other) = stores(first, second)?;
+    Some(format!("{first} belongs to cluster {one}, but {second} belongs to cluster {other}"))
 }
 
 /// Rejects nodes that could not form a working store.
@@ -138,6 +144,21 @@ fn request(nodes: &[Node], shape: Shape) -> Result<Bootstrap, Failure> {
 
 /// Checks that an existing store has all the nodes. It may have further members.
 pub(super) fn check_members(nodes: &[Node], plan: &Plan) -> Result<(), Failure> {
+    // A member reports a new address itself, but a node without a map does not know the others.
+    for node in nodes.iter().filter(|node| node.status.cluster.is_none()) {
+        let member = plan.members.iter().find(|member| member.id == node.status.id);
+        if let Some((member, current)) = member.zip(node.status.peer_address.as_ref())
+            && member.peer_address != *current
+        {
+            return Err(refused(
+                &format!(
+                    "the store looks for {node} at the peer address {}, but it has {current} now",
+                    member.peer_address
+                ),
+                &format!("To correct the address, run `annulus members add {}`.", node.address),
+            ));
+        }
+    }
     match nodes.iter().find(|node| plan.members.iter().all(|member| member.id != node.status.id)) {
         Some(node) if node.status.cluster.is_some() => Err(refused(
             &format!("the store exists, and {node} was removed from it"),
@@ -172,7 +193,7 @@ pub(super) fn check_shape(shape: Shape, partitions: u32, replicas: u32) -> Resul
 }
 
 pub(super) fn refused(reason: &str, remedy: &str) -> Failure {
-    Failure::Refused(format!("{reason}. Nothing was changed.\n  {remedy}"))
+    Failure::Refused(format!("{reason}. No node was changed.\n  {remedy}"))
 }
 
 /// Returns the host of an address as certificates have it, without brackets.
@@ -273,7 +294,7 @@ mod tests {
             let mut nodes = nodes(3);
             mistake(&mut nodes);
             let error = decide(&nodes, Shape::default()).unwrap_err().to_string();
-            assert!(error.contains(cause) && error.contains("Nothing was changed"), "{error}");
+            assert!(error.contains(cause) && error.contains("No node was changed"), "{error}");
         }
     }
 }

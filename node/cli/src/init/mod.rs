@@ -88,7 +88,10 @@ impl Run {
         loop {
             let (nodes, mut reasons) = self.find_nodes().await?;
             if let Some(tls) = &self.tls {
-                nodes.iter().try_for_each(|node| tls.check(node))?;
+                nodes.iter().try_for_each(tls::check_authenticated)?;
+                if reasons.is_empty() {
+                    tls.check_hosts(&nodes)?;
+                }
             }
             if reasons.is_empty() {
                 let (address, request) = match decide::decide(&nodes, self.shape)? {
@@ -106,10 +109,11 @@ impl Run {
             }
             if !wait.pause(&reasons).await {
                 let reasons = reasons.join("\n  ");
-                let state = if requested.is_some() { "The store may have been created" } else { "Nothing was changed" };
+                let state = if requested.is_some() { "The store may have been created" } else { "No node was changed" };
+                let files = self.tls.as_ref().map(Tls::files).unwrap_or_default();
                 let message = format!(
-                    "not all nodes have responded within --timeout:\n  {reasons}\n  {state}. Check that each node runs, and \
-                     that its `admin_listen` has this address. Then repeat the command."
+                    "not all nodes have responded within --timeout:\n  {reasons}\n  {state}. Check that each node runs{files}, \
+                     and that its `admin_listen` has this address. Then repeat the command."
                 );
                 return Err(match requested {
                     Some(_) => Failure::OutcomeUnknown(message),
@@ -125,9 +129,15 @@ impl Run {
         loop {
             let (nodes, mut reasons) = self.find_nodes().await?;
             reasons.extend(nodes.iter().filter_map(|node| Some(format!("{node}: {}", obstacle(&node.status)?))));
-            if nodes.iter().any(|node| node.status.cluster.is_some_and(|other| other != cluster)) {
-                // This fails with both ids, unless all nodes were replaced in the meantime.
-                decide::decide(&nodes, self.shape)?;
+            if let Some(reason) = decide::two_stores(&nodes) {
+                return Err(Failure::Refused(format!(
+                    "another run with other nodes has created a second store: {reason}.\n  If no client has used them, stop the \
+                     nodes of both runs, empty their data folders, and run `annulus init` once."
+                )));
+            }
+            // The second map sets the format level. Until then, watches and access rules are unavailable.
+            if reasons.is_empty() && nodes.iter().any(|node| node.status.epoch < 2) {
+                reasons.push("the members to agree on their version".to_owned());
             }
             match self.admin.plan().await {
                 Ok(plan) => {
@@ -210,11 +220,7 @@ fn obstacle(status: &Status) -> Option<String> {
         return Some("it has not heard from the other members".to_owned());
     }
     let reasons = status.other.get("not_ready").and_then(Value::as_array);
-    match reasons.and_then(|reasons| reasons.first()?.as_str()) {
-        Some(reason) => Some(reason.to_owned()),
-        // The second map sets the format level. Until then, watches and access rules are unavailable.
-        None => (status.epoch < 2).then(|| "the members have not agreed on their version yet".to_owned()),
-    }
+    Some(reasons?.first()?.as_str()?.to_owned())
 }
 
 fn reason(error: &Error) -> String {

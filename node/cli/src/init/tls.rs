@@ -3,6 +3,7 @@
 //! The nodes start with `clients: Authenticated`, so the store is never open. Their files are copied by the user: a node without
 //! a certificate could not prove its identity before it receives a key.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -38,9 +39,10 @@ impl Tls {
         let tls = Self { folder: folder.to_owned(), member };
         if tls.member.is_new() {
             eprintln!(
-                "Wrote the certificates. Keep {} secret, and off the members.\n\
+                "Wrote a certificate for the hosts {}. Keep {} secret, and off the members.\n\
                  Copy {}, {} and {} to each machine, and start its node with:\n  \
                  --clients Authenticated --tls-ca ca.crt --tls-cert member.crt --tls-key member.key\n",
+                tls.member.hosts().join(", "),
                 tls.word("ca.key"),
                 tls.word("ca.crt"),
                 tls.word("member.crt"),
@@ -55,29 +57,27 @@ impl Tls {
         builder.client_certificate(self.folder.join("admin.crt"), self.folder.join("admin.key"))
     }
 
-    /// Rejects a node that accepts every client, or a new one whose certificate clients would reject.
-    pub(super) fn check(&self, node: &Node) -> Result<(), Failure> {
-        if node.status.security().is_none_or(|security| security.clients != Clients::Authenticated) {
-            let remedy = match node.status.cluster {
-                Some(_) => SECURE_LATER,
-                None => "Restart it with --clients Authenticated, or `clients: Authenticated` in its configuration.",
-            };
-            return Err(refused(&format!("{node} accepts clients without credentials"), remedy));
-        }
-        // The certificate of a member may have been replaced since.
-        if node.status.cluster.is_some() {
+    /// Rejects new nodes whose addresses are not in the certificate. That of a member may have been replaced since.
+    pub(super) fn check_hosts(&self, nodes: &[Node]) -> Result<(), Failure> {
+        let new = nodes.iter().map(|node| &node.status).filter(|status| status.cluster.is_none());
+        let advertised = new.flat_map(|status| [&status.client_address, &status.admin_address]).flatten();
+        let hosts = advertised.filter_map(|address| address.parse().ok()).map(|address| host(&address));
+        let missing = Vec::from_iter(BTreeSet::from_iter(hosts.filter(|host| !self.member.covers(host)))).join(",");
+        if missing.is_empty() {
             return Ok(());
         }
-        let advertised = [&node.status.client_address, &node.status.admin_address].into_iter().flatten();
-        let mut hosts = advertised.filter_map(|address| address.parse().ok()).map(|address| host(&address));
-        let Some(missing) = hosts.find(|host| !self.member.covers(host)) else { return Ok(()) };
         let (folder, known) = (shell_word(&self.folder), self.member.hosts().join(","));
         Err(refused(
-            &format!("{node} advertises the host {missing}, which is not in its certificate"),
+            &format!("the nodes advertise hosts that are not in their certificate: {missing}"),
             &format!(
                 "Run `annulus certs --dir {folder} --hosts {known},{missing}`, and copy member.crt and member.key again."
             ),
         ))
+    }
+
+    /// Completes the sentence "each node runs".
+    pub(super) fn files(&self) -> String {
+        format!(" with the current ca.crt, member.crt and member.key of {}", shell_word(&self.folder))
     }
 
     /// Adds the owner's rule, unless an administrator has changed the policy.
@@ -103,6 +103,18 @@ impl Tls {
     fn word(&self, name: &str) -> String {
         shell_word(&self.folder.join(name))
     }
+}
+
+/// Rejects a node that accepts every client.
+pub(super) fn check_authenticated(node: &Node) -> Result<(), Failure> {
+    if node.status.security().is_some_and(|security| security.clients == Clients::Authenticated) {
+        return Ok(());
+    }
+    let remedy = match node.status.cluster {
+        Some(_) => SECURE_LATER,
+        None => "Restart it with --clients Authenticated, or `clients: Authenticated` in its configuration.",
+    };
+    Err(refused(&format!("{node} accepts clients without credentials"), remedy))
 }
 
 /// Rejects running nodes for which new certificates would be harmful: those of an open store, and those of another CA.

@@ -52,8 +52,8 @@ pub enum Error {
     Environment { variable: String, reason: String },
     /// A setting without a default was not given.
     #[error(
-        "`{key}` is missing: {hint}; set it in the file as `{key}`, in the environment as {variable}, or as a \
-         flag"
+        "`{key}` is missing: {hint}; set it in the file as `{key}`, in the environment as {variable}, or with \
+         its flag if it has one"
     )]
     Missing {
         key: &'static str,

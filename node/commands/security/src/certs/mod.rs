@@ -105,10 +105,17 @@ pub fn update(arguments: &Certs, now_s: i64) -> Result<Vec<Entry>, Failure> {
     Ok(entries)
 }
 
-/// As [`update`] with the default options and one user, but keeps the earlier hosts. Returns the certificate of the members.
+/// Returns a certificate of the members with the earlier and the `added` hosts. If the folder lacks that, or the certificate of
+/// the admin or of `user`, it calls [`update`] with the default options. Otherwise it writes nothing, and needs no `ca.key`.
 pub fn add_hosts(dir: &Path, added: &[String], user: &str) -> Result<Entry, Failure> {
-    let existing = Folder::lock(dir)?.read("member")?.as_ref().and_then(parse);
-    let mut hosts = Vec::from_iter(existing.into_iter().flat_map(|certificate| certificate.names).skip(1));
+    let folder = Folder::lock(dir)?;
+    let existing = folder.read("member")?.as_ref().and_then(parse);
+    let has_clients = folder.read("admin")?.is_some() && folder.read(&format!("user-{user}"))?.is_some();
+    drop(folder);
+    let mut hosts = Vec::from_iter(existing.iter().flat_map(|certificate| &certificate.names).skip(1).cloned());
+    if let Some(certificate) = existing.filter(|_| has_clients && added.iter().all(|host| covers(&hosts, host))) {
+        return Ok(Entry { name: "member".to_owned(), outcome: "kept", certificate });
+    }
     for host in added {
         if !covers(&hosts, host) {
             hosts.push(host.clone());
@@ -138,7 +145,7 @@ fn authority(folder: &Folder, now_s: i64) -> Result<(Authority, Entry), Failure>
     };
     let certificate = check_ca(&pair, now_s).map_err(|reason| {
         Failure::Refused(format!(
-            "the CA in `{}` can't be used: {reason}.\n  Nothing was changed. To create a new CA, choose another folder with --dir.",
+            "the CA in `{}` can't be used: {reason}.\n  Nothing was changed. To create a new CA, choose another folder.",
             folder.path().display()
         ))
     })?;
@@ -183,7 +190,7 @@ impl Issuer {
             let Some(certificate) = parse(pair).filter(|_| pair.is_signed_by(&self.authority.0.certificate)) else {
                 let folder = self.folder.path().display();
                 return Err(Failure::Refused(format!(
-                    "{name}.crt in `{folder}` is missing, damaged or from another CA; --renew replaces it and its key"
+                    "{name}.crt in `{folder}` is missing, damaged or from another CA; `annulus certs --renew` replaces it and its key"
                 )));
             };
             if pair.is_matching() && certificate.names == names && !self.is_due(&certificate) {
