@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from manual_site import copy_documentation
-from release_folder import HERE, ROOT, SUMMARY, VERSION, Release, run, write
+from release_folder import HERE, SUMMARY, VERSION, Release, run, write
 
 FILES = {
     "annulus.service": "usr/lib/systemd/system/annulus.service",
@@ -41,7 +41,6 @@ def shared_files(release: Release, runnable: list[str | Path]) -> Path:
         "Annulus is licensed under Apache-2.0: /usr/share/common-licenses/Apache-2.0\n"
         "DEPENDENCIES.txt has the licences of the libraries that it contains.\n",
     )
-    write(documentation / "changelog.gz", gzip.compress((ROOT / "CHANGELOG.md").read_bytes(), 9, mtime=0))
     return root
 
 
@@ -52,6 +51,7 @@ def build(release: Release, shared: Path, architecture: str, binary: Path, compr
     write(root / "usr/bin/annulus", binary.read_bytes(), 0o755)
     files = sorted(file for file in root.glob("usr/**/*") if file.is_file())
     (root / "usr/bin/kubectl-annulus").symlink_to("annulus")
+    (root / "usr/share/man/man1/kubectl-annulus.1.gz").symlink_to("annulus-kube.1.gz")
     sums = (f"{hashlib.md5(file.read_bytes(), usedforsecurity=False).hexdigest()}  {file.relative_to(root)}\n" for file in files)
     write(root / "DEBIAN/md5sums", "".join(sums))
     fields = {

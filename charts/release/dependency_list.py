@@ -12,7 +12,7 @@ from release_folder import MACHINES, ROOT, VERSION, Release, run, write
 
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)([-_.].*)?", re.IGNORECASE)
 # Crates with C code have its licence in a subfolder.
-LICENCE_PATTERNS = ("*", "zstd/LICENSE", "c_src/**/LICENSE", "third_party/*/LICENSE")
+LICENCE_PATTERNS = ("*", "*/LICENSE", "third_party/*/LICENSE")
 GLIBC_NOTICE = """The GNU C Library is linked statically. Its licence lets you link the programs with a modified version of it. To do so,
 build them from the source of Annulus. The source of the library is at https://sourceware.org/glibc/."""
 
@@ -48,7 +48,8 @@ def crates(architectures: list[str]) -> list[Component]:
     for depth, name, version in re.findall(r"^(\d+)(\S+) v(\S+)", run("cargo", "tree", *options, *targets), re.MULTILINE):
         if (name, version) not in found:
             package, checksum = packages[name, version], checksums[name, version]
-            texts = licence_texts(Path(package["manifest_path"]).parent)
+            without_file = f"The crate has no file with its licence, {package['license']}. Its source is at {package['repository']}"
+            texts = licence_texts(Path(package["manifest_path"]).parent) or [without_file]
             # Older crates write `MIT/Apache-2.0`, which is not an expression of SPDX.
             licence = re.sub(r"\s*/\s*", " OR ", package["license"])
             found[name, version] = Component(name, version, licence, "cargo" if checksum else "generic", checksum, texts)

@@ -12,7 +12,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 VERSION: str = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-SUMMARY = "Distributed key-value store with watches, locks, transactions and the API of etcd"
+SUMMARY = "Distributed key-value store with locks, transactions and the API of etcd"
 # The names of architectures in images and packages, and in compilers.
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 
