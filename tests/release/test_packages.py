@@ -4,7 +4,7 @@ import json
 import re
 import tarfile
 
-from release_case import ARCHITECTURE, RELEASE, VERSION, ReleaseCase, code_blocks
+from release_case import ARCHITECTURE, RELEASE, ROOT, VERSION, ReleaseCase, code_blocks
 
 
 class Binary(ReleaseCase):
@@ -139,6 +139,13 @@ class Documents(ReleaseCase):
         links = [(page, path) for page in pages for path in re.findall(r"\]\(([^):#\s]+)[)#]", page.read_text())]
         self.assertGreater(len(links), 500)
         self.assertEqual([f"{page.name}: {path}" for page, path in links if not (page.parent / path).exists()], [])
+
+    def test_the_check_of_the_site_finds_missing_pages_and_anchors(self) -> None:
+        self.shell("mkdir site")
+        (self.folder / "site/a.html").write_text('<h1 id="top"><a href="#top"><a href="a.html#gone"><a href="b.html">')
+        self.environment["PYTHONPATH"] = str(ROOT / "charts/release")
+        program = "import manual_site, pathlib; print(manual_site.broken_links(pathlib.Path('site')))"
+        self.assertEqual(self.shell(f'python3 -B -c "{program}"'), "['a.html: a.html#gone', 'a.html: b.html']\n")
 
     def test_the_site_has_its_navigation_and_its_search(self) -> None:
         self.shell(f"tar -xf manual-{VERSION}.tar.gz")
