@@ -15,7 +15,8 @@ use http::uri::Authority;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Run `annulus node` on each machine, with an empty data folder and a unique name. `init` waits for the \
-     nodes, creates the store, and returns when all members are ready. It is safe to repeat: it never changes an existing store.\n\n\
+     nodes, creates the store, and returns when all members are ready. It is safe to repeat: an existing store keeps its \
+     members and its data. With --tls, a store whose access rules were never changed gets the rule for `owner`.\n\n\
      Examples:\n  annulus init 10.0.0.1 10.0.0.2 10.0.0.3\n  annulus init 10.0.0.1 10.0.0.2 10.0.0.3 --tls certs"
 )]
 pub(crate) struct Init {

@@ -1,7 +1,7 @@
 //! `annulus init --tls`: the certificates of a new store, and its first access rule.
 //!
-//! The nodes start with `clients: Authenticated`, so the store is never open. Their files are copied by the user: a node without
-//! a certificate could not prove its identity before it receives a key.
+//! The nodes start with `clients: Authenticated`, so the store is never open. The user copies the certificates to the nodes.
+//! `init` does not send them, because it could not check who receives the private key.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,9 @@ impl Tls {
         builder.client_certificate(self.folder.join("admin.crt"), self.folder.join("admin.key"))
     }
 
-    /// Rejects new nodes whose addresses are not in the certificate. That of a member may have been replaced since.
+    /// Rejects new nodes whose addresses are not in the certificate.
+    ///
+    /// Members of a store are not checked, because they may have a newer certificate than the one in the folder.
     pub(super) fn check_hosts(&self, nodes: &[Node]) -> Result<(), Failure> {
         let new = nodes.iter().map(|node| &node.status).filter(|status| status.cluster.is_none());
         let advertised = new.flat_map(|status| [&status.client_address, &status.admin_address]).flatten();
@@ -75,7 +77,7 @@ impl Tls {
         ))
     }
 
-    /// Completes the sentence "each node runs".
+    /// Names the files that the nodes need, for the hint "Check that each node runs…".
     pub(super) fn files(&self) -> String {
         format!(" with the current ca.crt, member.crt and member.key of {}", shell_word(&self.folder))
     }
