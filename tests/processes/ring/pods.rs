@@ -137,7 +137,7 @@ async fn pods_learn_their_zones_from_the_store() {
         pod.start();
         let status = pod.status().await;
         assert_eq!((&status["cluster"], &status["ready"], &status["zone"]), (&Value::Null, &false.into(), &"".into()));
-        assert!(status["not_ready"][0].as_str().is_some_and(|reason| reason.contains("bootstrap")), "{status}");
+        assert!(status["not_ready"][0].as_str().is_some_and(|reason| reason.contains("`annulus init`")), "{status}");
         assert!(status["version"].is_string() && status["disk_bytes_free"].as_u64() > Some(0), "{status}");
         members.push(pod.member_spec(zone).await);
     }
