@@ -56,6 +56,10 @@ async fn all_members_and_the_command_report_a_small_full_keyspace_and_a_full_pre
     let alone =
         until_reported(&mut first, "/v1/health", |it| kinds(it).starts_with(&["no-leader", "member-down"])).await;
     assert!(alone["unchecked"][0].as_str().unwrap().contains("reaches 1 of 3 members"), "{alone}");
+    until("the member sends its clients away", WAIT_LIMIT, async || {
+        first.send("GET /v1/health", "").await.headers.contains_key("connection").then_some(())
+    })
+    .await;
     shell(&store, 0).check("status", 4, "critical (no-leader): ");
     until_reported(&mut first, "/v1/health", |it| it["unchecked"].to_string().contains("Quotas can be fuller")).await;
     until_reported(&mut first, "/v1/timeline", |it| it["lacks_moves"] == true).await;

@@ -1,4 +1,6 @@
 //! One HTTP/1.1 connection, with or without TLS.
+//!
+//! It is opened again only after a response with `Connection: close`, which a member sends while it is not ready.
 
 use annulus_harness::{Events, HttpResponse};
 use annulus_http::Stream;
@@ -14,7 +16,10 @@ use tokio::net::TcpStream;
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 pub struct Connection {
+    address: String,
+    tls: Option<Connector>,
     sender: SendRequest<Full<Bytes>>,
+    must_reopen: bool,
     pub token: Option<String>,
 }
 
@@ -28,11 +33,14 @@ impl Connection {
         };
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
-        Ok(Self { sender, token })
+        Ok(Self { address: address.to_owned(), tls: tls.cloned(), sender, must_reopen: false, token })
     }
 
     /// `head` is a method and a path, and one more line for each header.
     pub async fn request(&mut self, head: &str, body: impl ToString) -> Result<Response<Incoming>> {
+        if self.must_reopen {
+            *self = Self::open(&self.address, self.tls.as_ref(), self.token.clone()).await?;
+        }
         let mut lines = head.lines();
         let (method, path) = lines.next().and_then(|line| line.split_once(' ')).unwrap();
         let mut request = Request::builder().method(method).uri(path).header("host", "test");
@@ -41,7 +49,9 @@ impl Connection {
             request = request.header(name, value);
         }
         self.sender.ready().await?;
-        Ok(self.sender.send_request(request.body(body.to_string().into())?).await?)
+        let response = self.sender.send_request(request.body(body.to_string().into())?).await?;
+        self.must_reopen = response.headers().get("connection").is_some_and(|value| value == "close");
+        Ok(response)
     }
 
     pub async fn watch(mut self, head: &str) -> Events {
