@@ -503,9 +503,10 @@ impl Member {
         // A lane expires requests on each tick. Allow for ticks that fire slightly early.
         let answered_by = lane.ticked() - 2 * (scenario.election_timeout / 10);
         let of_lane = process.waiting.values().filter(|waiting| waiting.group.0 as usize % lanes == number);
-        // Requests that arrived while the lane was blocked on the disk expire on its next tick.
+        // Requests that arrived while the lane was blocked on the disk expire on its next tick. That includes a request that
+        // a reply of the last round has caused: it has the time of that round, but arrived after it.
         let taken = lane.drained_before_tick();
-        let late = of_lane.into_iter().find(|waiting| waiting.deadline < answered_by && waiting.received <= taken);
+        let late = of_lane.into_iter().find(|waiting| waiting.deadline < answered_by && waiting.received < taken);
         assert!(late.is_none(), "a request is still pending after its deadline: {late:?} at {:?}", lane.ticked());
         if lane.rounds().is_multiple_of(scenario.check_every) {
             let (seen, layering) = (&mut process.seen, lane.layering());
