@@ -158,10 +158,11 @@ impl Leadership {
     }
 
     /// Whether a follower responds, is not damaged, and has nearly all entries. Under load a follower always lags a little.
+    /// A follower that needs a snapshot has not caught up, however few entries it lacks.
     pub fn has_caught_up(&self, node: &Node, follower: MemberId) -> bool {
-        let is_near = node
-            .peer(follower)
-            .is_some_and(|peer| peer.recent_active && peer.matched + CAUGHT_UP_LAG >= node.last_index());
+        let is_near = node.peer(follower).is_some_and(|peer| {
+            peer.recent_active && peer.matched + CAUGHT_UP_LAG >= node.last_index() && !node.needs_snapshot(peer)
+        });
         is_near && !self.repairs.contains_key(&follower)
     }
 
@@ -213,7 +214,11 @@ impl Leadership {
     /// Picks the next leader. Prefers a disk that is not full, then a healthy member, then the map's preferred leader, then the
     /// longest log.
     pub fn successor(&self, node: &Node) -> Option<MemberId> {
-        self.candidates(node).max_by_key(|id| {
+        self.best_of(node, self.candidates(node))
+    }
+
+    fn best_of(&self, node: &Node, candidates: impl Iterator<Item = MemberId>) -> Option<MemberId> {
+        candidates.max_by_key(|id| {
             let (rank, matched) = (node.ranking().of(*id), node.peer(*id).map(|peer| peer.matched));
             (!self.disks.is_known_full(node, *id), Reverse(rank), Some(*id) == self.preferred, matched, *id)
         })
@@ -224,11 +229,12 @@ impl Leadership {
     pub fn other_sender(&self, node: &Node, follower: MemberId) -> Option<MemberId> {
         let is_able = |id: &MemberId| {
             *id != node.member()
+                && *id != follower
                 && node.conf_state().voters.contains(&id.get())
                 && !self.declining.contains(id)
                 && self.has_caught_up(node, *id)
         };
-        self.successor(node).into_iter().chain(self.leaving.filter(is_able)).find(|id| *id != follower)
+        self.best_of(node, self.candidates(node).filter(is_able)).or(self.leaving.filter(is_able))
     }
 
     /// Returns the responsive voter with the longest log, which is the only one that is sure to win an election.

@@ -104,6 +104,17 @@ impl Node {
         log.stored.start().is_some() && peer.matched < log.start().index
     }
 
+    /// Returns whether a follower receives a snapshot, or has not acknowledged entries that are compacted.
+    pub fn needs_snapshot(&self, peer: &Progress) -> bool {
+        let start = self.log().start_with_stored().index;
+        match peer.state {
+            ProgressState::Snapshot => true,
+            ProgressState::Replicate => peer.matched < start,
+            // A new leader does not know `matched` yet.
+            ProgressState::Probe => peer.next_idx <= start,
+        }
+    }
+
     /// Returns whether a follower has room for more stored entries.
     pub fn has_stored_entries_due(&self) -> bool {
         self.next_stored_entry(|_| true).is_some()
