@@ -10,6 +10,7 @@
 //!                                                                        the history is checked
 //! ```
 
+mod convergence;
 mod keyspace_connections;
 mod txn_checks;
 mod watch_connections;
@@ -22,8 +23,6 @@ use annulus_core::bugs;
 use annulus_core::id::GroupId;
 use annulus_core::map::{Desired, Map, Member as MapMember, MemberState};
 use annulus_core::partition::Consistency;
-use annulus_core::state::State;
-use sha2::{Digest, Sha256};
 
 use crate::admin::{ADMIN_CLIENT, AdminResponse};
 use crate::checks::{self, Monotone};
@@ -46,7 +45,7 @@ use crate::keyspaces::record::Record as KeyspaceRecord;
 use crate::keyspaces::watcher::KeyspaceWatcher;
 use crate::locks::observations::Observations;
 use crate::locks::record::Record;
-use crate::names::{CLUSTER, members_index};
+use crate::names::CLUSTER;
 use crate::node::Member;
 use crate::operator::{Fences, Goal, Operator, Slot, View};
 use crate::profile::Profile;
@@ -72,10 +71,6 @@ const TXNS_ENDED_WITHIN_US: u64 = 15_000_000;
 const OPERATORS: usize = 2;
 /// TTL of the final write to each key.
 const LAST_TTL_MS: u64 = 200;
-/// First key byte of value records (see `docs/storage.md`).
-const VALUE_RECORD: u8 = 1;
-/// First key byte of lock records.
-const LOCK_RECORD: u8 = 5;
 /// Interval between checks of all replicas.
 const PROBE_EVERY_US: u64 = 150_000;
 /// Interval between checks for the end of a phase.
@@ -144,6 +139,8 @@ pub(crate) struct World {
     pub(crate) phase_ends: u64,
     /// Deadline for the ring to reach its goal.
     ring_ends: u64,
+    /// The last time at which the replicas of each group were equal, in the phase `Converging`.
+    converged_at: BTreeMap<GroupId, u64>,
     /// The members that were last seen leading a group in a joint configuration.
     pub(crate) joint: BTreeSet<(usize, GroupId)>,
     pub(crate) damages: Damages,
@@ -246,6 +243,7 @@ impl World {
             fences: Fences::default(),
             ring: Ring::default(),
             ring_ends: 0,
+            converged_at: BTreeMap::new(),
             joint: BTreeSet::new(),
             damages: Damages::default(),
             recoveries: Recoveries::default(),
@@ -553,6 +551,7 @@ impl World {
     /// Enters the next phase if it is due. Returns whether the run is over.
     fn next_phase(&mut self) -> Result<bool, RunError> {
         let now = self.env.events.now();
+        let has_converged = self.phase == Phase::Converging && self.are_idle() && self.compare_replicas();
         match self.phase {
             Phase::Faulty if now >= self.phase_ends => {
                 self.heal()?;
@@ -598,7 +597,7 @@ impl World {
                 self.order((0..self.scenario.keys).map(|key| Order::Put(key, Some(LAST_TTL_MS))));
                 self.enter(Phase::Converging);
             }
-            Phase::Converging if self.are_idle() && self.differing().is_none() => {
+            Phase::Converging if has_converged => {
                 return match self.check_final_state() {
                     Err(_) if now < self.phase_ends => Ok(false),
                     checked => checked.map(|()| true),
@@ -607,7 +606,7 @@ impl World {
             Phase::Faulty => {}
             _ if now < self.phase_ends => {}
             Phase::Converging => {
-                if let Some((group, replicas)) = self.differing() {
+                if let Some((group, replicas)) = self.differing().filter(|_| self.are_idle()) {
                     return Err(RunError::Different { group, replicas });
                 }
                 return Err(RunError::NotLive(SETTLED_WITHIN_US / 1_000_000));
@@ -666,47 +665,4 @@ impl World {
         let are_idle = are_idle && self.listing_clients.iter().all(ListingClient::is_idle);
         are_idle && self.txn_clients.iter().all(TxnClient::is_idle)
     }
-
-    /// A group whose replicas differ or still hold keys or locks, and how.
-    fn differing(&self) -> Option<(GroupId, String)> {
-        let digests = |group: GroupId| -> Vec<Option<ReplicaDigest>> {
-            let (voters, _) = self.map.group(group).expect("a group of the map");
-            voters.iter().map(|voter| digest(&self.members[members_index(*voter)], group)).collect()
-        };
-        let same = |digests: &[Option<ReplicaDigest>]| match &digests[0] {
-            Some(first) => first.keys == 0 && digests.iter().all(|digest| digest.as_ref() == Some(first)),
-            None => false,
-        };
-        let groups = (0..=self.map.partitions()).map(GroupId);
-        let differing = groups.map(|group| (group, digests(group))).find(|(_, digests)| !same(digests));
-        differing.map(|(group, digests)| (group, format!("{digests:?}")))
-    }
-}
-
-/// A summary of a replica's state, for comparisons.
-#[derive(Debug, PartialEq, Eq)]
-struct ReplicaDigest {
-    /// The applied index.
-    applied: u64,
-    /// The hash of all its records.
-    records: String,
-    /// Number of keys and locks.
-    keys: usize,
-}
-
-fn digest(member: &Member, group: GroupId) -> Option<ReplicaDigest> {
-    let lane = member.lane(group)?;
-    let replica = lane.replica(group).filter(|replica| !replica.is_damaged())?;
-    let (mut hash, mut keys) = (Sha256::new(), 0);
-    let read = lane.state().range(replica.table(), &[], None, &mut |key, value| {
-        keys += usize::from(group != GroupId::MAP && [VALUE_RECORD, LOCK_RECORD].contains(&key[0]));
-        for bytes in [key, value] {
-            hash.update((bytes.len() as u64).to_be_bytes());
-            hash.update(bytes);
-        }
-        std::ops::ControlFlow::Continue(())
-    });
-    read.expect("the state is readable");
-    let records = hash.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-    Some(ReplicaDigest { applied: replica.applied().index, records, keys })
 }
