@@ -22,6 +22,8 @@ use crate::time::Instant;
 pub const MOVES_PER_MEMBER: usize = 2;
 /// Maximum number of concurrent moves in the store.
 pub const MOVES_AT_ONCE: usize = 64;
+/// The reason in the history if only the interim leaders have changed.
+const OTHER_LEADERS: &str = "partitions that must still move have other preferred leaders";
 
 /// Returns the next map, or `None` if nothing has ended and nothing can start.
 pub fn next(map: &Map, reports: &Reports, now: Instant) -> Option<(Map, Reason)> {
@@ -38,6 +40,8 @@ pub fn next(map: &Map, reports: &Reports, now: Instant) -> Option<(Map, Reason)>
     };
     let started = begin_moves(&mut next, reports, now);
     choose_interim_leaders(&mut next);
+    let has_other_reason = started + finished + cancelled > 0 || !message.is_empty();
+    let message = if has_other_reason { message } else { OTHER_LEADERS.to_owned() };
     (next != *map).then_some((next, Reason::Moves { started, finished, cancelled, message }))
 }
 
@@ -364,6 +368,17 @@ mod tests {
         }
         assert!(sides.values().all(|count| *count <= MOVES_PER_MEMBER), "{sides:?}");
         assert_eq!(next(&Map { epoch: map.epoch + 1, ..planned }, &reports, now), None, "all slots are taken");
+    }
+
+    #[test]
+    fn a_change_of_only_the_interim_leaders_has_a_reason() {
+        let map = draining();
+        let (reports, now) = (idle_reports(&map, Instant(0)), Instant(0));
+        let mut planned = Map { epoch: map.epoch + 1, ..next(&map, &reports, now).unwrap().0 };
+        let moving = planned.targets.keys().next().unwrap().0 as usize;
+        planned.assignments[moving].leader = id(1);
+        let (_, reason) = next(&planned, &reports, now).unwrap();
+        assert_eq!(reason, Reason::Moves { started: 0, finished: 0, cancelled: 0, message: OTHER_LEADERS.to_owned() });
     }
 
     #[test]
