@@ -1,12 +1,15 @@
 //! The final check of the replicas: those of each group must become equal, without keys and locks.
 
+use std::collections::BTreeMap;
+
 use annulus_core::id::GroupId;
+use annulus_core::map::Map;
 use annulus_core::state::State;
 use sha2::{Digest, Sha256};
 
+use crate::error::RunError;
 use crate::names::members_index;
 use crate::node::Member;
-use crate::world::World;
 
 /// First key byte of value records (see `docs/storage.md`).
 const VALUE_RECORD: u8 = 1;
@@ -15,32 +18,35 @@ const LOCK_RECORD: u8 = 5;
 /// At the time limit, the replicas of each group must have been equal within this time.
 const RECENT_US: u64 = 1_000_000;
 
-impl World {
+/// The last time at which the replicas of each group were equal.
+///
+/// Followers apply an entry up to a heartbeat later than their leader. With frequent checks of the replicas, there can be such an
+/// entry in one of the groups at every moment. So at the time limit, the groups may have been equal at different times.
+#[derive(Debug, Default)]
+pub(super) struct Convergence(BTreeMap<GroupId, u64>);
+
+impl Convergence {
     /// Notes the groups whose replicas are equal. Returns whether all groups have converged.
-    ///
-    /// Followers apply an entry up to a heartbeat later than their leader. With frequent checks of the replicas, there can be such an
-    /// entry in one of the groups at every moment. So at the time limit, the groups may have been equal at different times.
-    pub(super) fn compare_replicas(&mut self) -> bool {
-        let now = self.env.events.now();
-        let equal = Vec::from_iter(self.map.groups().filter(|group| are_equal(&self.digests(*group))));
-        self.converged_at.extend(equal.into_iter().map(|group| (group, now)));
-        self.not_equal_within(if now < self.phase_ends { 0 } else { RECENT_US }).is_none()
+    pub(super) fn compare(&mut self, now: u64, time_limit: u64, map: &Map, members: &[Member]) -> bool {
+        let equal = map.groups().filter(|group| are_equal(&digests(map, members, *group)));
+        self.0.extend(equal.map(|group| (group, now)));
+        self.not_equal_since(if now < time_limit { now } else { now - RECENT_US }, map).is_none()
     }
 
-    /// Returns a group that has not converged, and the state of its replicas.
-    pub(super) fn differing(&self) -> Option<(GroupId, String)> {
-        self.not_equal_within(RECENT_US).map(|group| (group, format!("{:?}", self.digests(group))))
+    /// Describes the group for which [`Self::compare`] has returned `false` at the time limit.
+    pub(super) fn failure(&self, now: u64, map: &Map, members: &[Member]) -> RunError {
+        let group = self.not_equal_since(now - RECENT_US, map).expect("a group has not converged");
+        RunError::Different { group, replicas: format!("{:?}", digests(map, members, group)) }
     }
 
-    fn not_equal_within(&self, time_us: u64) -> Option<GroupId> {
-        let now = self.env.events.now();
-        self.map.groups().find(|group| self.converged_at.get(group).is_none_or(|at| at + time_us < now))
+    fn not_equal_since(&self, since: u64, map: &Map) -> Option<GroupId> {
+        map.groups().find(|group| self.0.get(group).is_none_or(|at| *at < since))
     }
+}
 
-    fn digests(&self, group: GroupId) -> Vec<Option<ReplicaDigest>> {
-        let (voters, _) = self.map.group(group).expect("a group of the map");
-        voters.iter().map(|voter| digest(&self.members[members_index(*voter)], group)).collect()
-    }
+fn digests(map: &Map, members: &[Member], group: GroupId) -> Vec<Option<ReplicaDigest>> {
+    let (voters, _) = map.group(group).expect("a group of the map");
+    voters.iter().map(|voter| digest(&members[members_index(*voter)], group)).collect()
 }
 
 fn are_equal(digests: &[Option<ReplicaDigest>]) -> bool {

@@ -57,6 +57,7 @@ use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::txns::record::{ListingCase, Record as TxnRecord};
 use crate::watches::watcher::Watcher;
+use crate::world::convergence::Convergence;
 use crate::{locks, moments, txns};
 
 /// Time limit for reading and writing every key after the last fault. Also the limit for replicas to converge.
@@ -139,8 +140,7 @@ pub(crate) struct World {
     pub(crate) phase_ends: u64,
     /// Deadline for the ring to reach its goal.
     ring_ends: u64,
-    /// The last time at which the replicas of each group were equal, in the phase `Converging`.
-    converged_at: BTreeMap<GroupId, u64>,
+    convergence: Convergence,
     /// The members that were last seen leading a group in a joint configuration.
     pub(crate) joint: BTreeSet<(usize, GroupId)>,
     pub(crate) damages: Damages,
@@ -243,7 +243,7 @@ impl World {
             fences: Fences::default(),
             ring: Ring::default(),
             ring_ends: 0,
-            converged_at: BTreeMap::new(),
+            convergence: Convergence::default(),
             joint: BTreeSet::new(),
             damages: Damages::default(),
             recoveries: Recoveries::default(),
@@ -551,7 +551,7 @@ impl World {
     /// Enters the next phase if it is due. Returns whether the run is over.
     fn next_phase(&mut self) -> Result<bool, RunError> {
         let now = self.env.events.now();
-        let has_converged = self.phase == Phase::Converging && self.are_idle() && self.compare_replicas();
+        let has_converged = self.phase == Phase::Converging && self.has_converged(now);
         match self.phase {
             Phase::Faulty if now >= self.phase_ends => {
                 self.heal()?;
@@ -605,11 +605,8 @@ impl World {
             }
             Phase::Faulty => {}
             _ if now < self.phase_ends => {}
-            Phase::Converging => {
-                if let Some((group, replicas)) = self.differing().filter(|_| self.are_idle()) {
-                    return Err(RunError::Different { group, replicas });
-                }
-                return Err(RunError::NotLive(SETTLED_WITHIN_US / 1_000_000));
+            Phase::Converging if self.are_idle() => {
+                return Err(self.convergence.failure(now, &self.map, &self.members));
             }
             Phase::Reading if !self.lock_clients.iter().all(LockClient::is_idle) => {
                 return Err(RunError::LocksNotFreed(LOCKS_FREED_WITHIN_US / 1_000_000));
@@ -617,6 +614,10 @@ impl World {
             _ => return Err(RunError::NotLive(SETTLED_WITHIN_US / 1_000_000)),
         }
         Ok(false)
+    }
+
+    fn has_converged(&mut self, now: u64) -> bool {
+        self.are_idle() && self.convergence.compare(now, self.phase_ends, &self.map, &self.members)
     }
 
     /// Fails if a watcher lags, or a keyspace has work left.
