@@ -194,6 +194,8 @@ async fn a_recovered_standby_copies_the_archive_again() {
     keys.put("later", "").await.unwrap();
     until_followed(&primary, &standby).await;
     assert_eq!(rejection(&standby).await, "standby");
+    // The old primary stops serving when its archiver sees the promotion.
+    let expected = content(&primary).await;
     archive.check(&standby, "standby promote", "--yes", 0, "is the primary");
-    assert_eq!(content(&standby).await, content(&primary).await);
+    assert_eq!(content(&standby).await, expected);
 }
