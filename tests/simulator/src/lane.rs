@@ -260,7 +260,7 @@ impl LaneThreads {
         self.ticked
     }
 
-    /// Returns a time such that all earlier inputs were processed before the round of the last tick.
+    /// Returns the time at which the inbox was last drained before the round of the last tick.
     pub fn drained_before_tick(&self) -> Instant {
         self.drained_before_tick
     }

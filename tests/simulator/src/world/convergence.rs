@@ -28,8 +28,14 @@ pub(super) struct Convergence(BTreeMap<GroupId, u64>);
 impl Convergence {
     /// Notes the groups whose replicas are equal. Returns whether all groups have converged.
     pub(super) fn compare(&mut self, now: u64, time_limit: u64, map: &Map, members: &[Member]) -> bool {
-        let equal = map.groups().filter(|group| are_equal(&digests(map, members, *group)));
-        self.0.extend(equal.map(|group| (group, now)));
+        for group in map.groups() {
+            let digests = digests(map, members, group);
+            if !differ_only_by_lag(&digests) {
+                self.0.remove(&group);
+            } else if digests.iter().all(|digest| *digest == digests[0]) {
+                self.0.insert(group, now);
+            }
+        }
         self.not_equal_since(if now < time_limit { now } else { now - RECENT_US }, map).is_none()
     }
 
@@ -49,8 +55,11 @@ fn digests(map: &Map, members: &[Member], group: GroupId) -> Vec<Option<ReplicaD
     voters.iter().map(|voter| digest(&members[members_index(*voter)], group)).collect()
 }
 
-fn are_equal(digests: &[Option<ReplicaDigest>]) -> bool {
-    digests[0].as_ref().is_some_and(|first| first.keys == 0) && digests.iter().all(|digest| *digest == digests[0])
+/// Whether all replicas are intact and have no keys, and those with the same applied index are equal.
+fn differ_only_by_lag(digests: &[Option<ReplicaDigest>]) -> bool {
+    let agrees =
+        |one: &ReplicaDigest| digests.iter().flatten().all(|other| other.applied != one.applied || other == one);
+    digests.iter().all(|digest| digest.as_ref().is_some_and(|digest| digest.keys == 0 && agrees(digest)))
 }
 
 /// A summary of a replica's state, for comparisons.
@@ -79,4 +88,18 @@ fn digest(member: &Member, group: GroupId) -> Option<ReplicaDigest> {
     read.expect("the state is readable");
     let records = hash.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
     Some(ReplicaDigest { applied: replica.applied().index, records, keys })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_applied_index_excuses_a_difference() {
+        let digest = |applied, records: &str, keys| Some(ReplicaDigest { applied, records: records.to_owned(), keys });
+        assert!(differ_only_by_lag(&[digest(2, "a", 0), digest(1, "b", 0), digest(2, "a", 0)]));
+        for wrong in [digest(2, "b", 0), digest(1, "b", 1), None] {
+            assert!(!differ_only_by_lag(&[digest(2, "a", 0), wrong]));
+        }
+    }
 }
