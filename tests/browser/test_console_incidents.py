@@ -3,6 +3,7 @@
 import json
 import shlex
 import socket
+import time
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta, timezone
 from functools import partial
@@ -208,10 +209,12 @@ class Incidents(ProtectedCase):
             revision = int(self.etcd_put("patroni", "/service/config", value))
 
             def find() -> Any:
+                # Each response also has the current revision, with the time of the request. Only an earlier time is a record.
+                asked_ms = time.time_ns() // 1_000_000
                 seen = self.call("auditor", f"/v1/keyspaces/{KEYSPACE}/revisions")["seen"]
-                return next((item for item in seen if item["revision"] == revision and item["last_ms"] > item["first_ms"]), None)
+                return next((item for item in seen if item["revision"] == revision and item["first_ms"] < asked_ms), None)
 
-            return datetime.fromtimestamp((until("the revision is recorded", find)["first_ms"] + 1) / 1000, UTC)
+            return datetime.fromtimestamp(until("the revision is recorded", find)["first_ms"] / 1000, UTC)
 
         then = record("intended").astimezone(timezone(timedelta(hours=5, minutes=30)))
         # The decoy is the last value before the deletion, and its writer.
