@@ -119,6 +119,8 @@ async fn a_full_disk_stops_the_standby_at_its_last_point() {
     let (archive, primary, mut standby) = (Archive::new(FOLDER), store(1, 2).await, store(1, 2).await);
     let data = standby.members().remove(0).data;
     standby.interrupt(WAIT_LIMIT).await;
+    // The member would keep the reserve of the large disk, and use it for data.
+    fs::remove_file(data.join("reserve")).unwrap();
     let disk = SmallDisk::replace(&data, 256);
     standby.start();
     standby.until_ready().await;
@@ -129,9 +131,9 @@ async fn a_full_disk_stops_the_standby_at_its_last_point() {
     let follower = archive.follower(&standby, "");
     until_followed(&primary, &standby).await;
 
-    // Only a part of the next point fits.
+    // The next point has 38 MiB. Only a part fits into 16 MiB, the reserve of 8 MiB and the WAL's unused 4 MiB.
     let before = content(&primary).await;
-    fs::write(data.join("spare"), vec![0; 24 << 20]).unwrap();
+    fs::write(data.join("spare"), vec![0; 16 << 20]).unwrap();
     disk.set_full(true);
     fs::remove_file(data.join("spare")).unwrap();
     fill(&keys, 200, 200_000).await;
