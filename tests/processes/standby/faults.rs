@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use annulus_harness::{Dev, Etcd, Http, SmallDisk, skip, until};
+use annulus_storage::RESERVE;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -120,7 +121,7 @@ async fn a_full_disk_stops_the_standby_at_its_last_point() {
     let data = standby.members().remove(0).data;
     standby.interrupt(WAIT_LIMIT).await;
     // The member would keep the reserve of the large disk, and use it for data.
-    fs::remove_file(data.join("reserve")).unwrap();
+    fs::remove_file(data.join(RESERVE)).unwrap();
     let disk = SmallDisk::replace(&data, 256);
     standby.start();
     standby.until_ready().await;
