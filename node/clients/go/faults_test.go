@@ -10,21 +10,35 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 )
 
-// faultTime is how long members are killed and frozen.
-const faultTime = 25 * time.Second
+// Members are killed and frozen for faultTime. On a slow machine, that continues until each loop has done enough work.
+const (
+	faultTime        = 25 * time.Second
+	longestFaultTime = 4 * faultTime
+)
 
 func TestResultsAreExactWhileMembersFail(t *testing.T) {
-	store, ctx := startStore(t)
-	faults, cancel := context.WithTimeout(ctx, faultTime)
-	defer cancel()
+	store, setup := startStore(t)
 	counter, ledger, listing := &sharedCounter{}, &ledger{}, &stableListing{}
-	listing.prepare(ctx, t, store.client(t))
+	listing.prepare(setup, t, store.client(t))
+	ctx, cancel := context.WithTimeout(t.Context(), longestFaultTime+20*time.Second)
+	defer cancel()
+	faults, endFaults := context.WithTimeout(ctx, longestFaultTime)
+	defer endFaults()
+	isEnough := func() bool { return counter.count() >= 20 && ledger.count() >= 10 && listing.count.Load() >= 3 }
 	var loops sync.WaitGroup
+	loops.Go(func() {
+		pause := faultTime
+		for sleep(faults, pause) == nil && !isEnough() {
+			pause = time.Second
+		}
+		endFaults()
+	})
 	run := func(loop func(client *Client)) {
 		loops.Go(func() {
 			loop(store.client(t))
@@ -42,8 +56,8 @@ func TestResultsAreExactWhileMembersFail(t *testing.T) {
 	loops.Wait()
 	counter.check(ctx, t, store.client(t))
 	ledger.check(ctx, t, store.client(t))
-	t.Logf("%d increments, %d writes by %d holders of the lock, %d listings", len(counter.sums), len(ledger.entries), len(ledger.terms), listing.count)
-	if len(counter.sums) < 20 || len(ledger.entries) < 10 || listing.count < 3 {
+	t.Logf("%d increments, %d writes by %d holders of the lock, %d listings", counter.count(), ledger.count(), len(ledger.terms), listing.count.Load())
+	if !isEnough() {
 		t.Error("the loops were stopped by the faults")
 	}
 }
@@ -134,6 +148,13 @@ func (c *sharedCounter) add(ctx, faults context.Context, t *testing.T, client *C
 	}
 }
 
+// count returns the number of increments whose sum is known.
+func (c *sharedCounter) count() int {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return len(c.sums)
+}
+
 // check compares the counter with the increments. Each of them must have had another sum.
 func (c *sharedCounter) check(ctx context.Context, t *testing.T, client *Client) {
 	read := client.Transaction().Get("counter/all")
@@ -204,6 +225,13 @@ func (l *ledger) write(ctx, faults context.Context, t *testing.T, client *Client
 	}
 }
 
+// count returns the number of confirmed writes.
+func (l *ledger) count() int {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	return len(l.entries)
+}
+
 // next writes the next number and returns it.
 func next(ctx context.Context, lock *Lock, client *Client) (int, error) {
 	number := 0
@@ -239,7 +267,7 @@ func (l *ledger) check(ctx context.Context, t *testing.T, client *Client) {
 }
 
 // stableListing is a prefix with keys that stay, between keys that come and go.
-type stableListing struct{ count int }
+type stableListing struct{ count atomic.Int64 }
 
 const stableKeys = 1500
 
@@ -276,7 +304,7 @@ func (l *stableListing) read(ctx, faults context.Context, t *testing.T, client *
 			t.Errorf("a listing has %d keys", expected)
 		}
 		if complete {
-			l.count++
+			l.count.Add(1)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// liveLimit is the most time that a test with a real store takes.
+// liveLimit is the most time that a test with a real store takes, unless it makes its own context.
 const liveLimit = 60 * time.Second
 
 // liveStore is a store of three members on this machine.
