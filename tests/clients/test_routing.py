@@ -1,14 +1,16 @@
 """Clients find the leaders, and work without the advertised addresses."""
 
+import math
 import time
 from collections.abc import Callable
 
+from handles import Client
 from local_store import Store
 from scenario import Scenarios, User, scenario
 from tcp_proxy import Proxy
 from waiting import PROMPT_SECONDS
 
-# A client that loses half a second in each call exceeds `PROMPT_SECONDS`.
+# A client that loses half a second in each call loses more than `PROMPT_SECONDS`.
 CALLS = 32
 
 
@@ -40,16 +42,14 @@ class Routing(Scenarios):
         self.assertEqual(other.values(user.prefix), {})
 
     def work_through_a_tunnel(self, user: User, fault: Callable[[Proxy], None]) -> None:
-        user.together_for(self.store.proxies, fault)
-        client = user.connect(user.tunnel(self.store.members[0]).address)
         values = {user.name_in(number % self.store.partitions): str(number) for number in range(CALLS)}
         self.store.write(values)
+        # Only reads have a time limit, because a busy disk delays writes. The time without the fault depends on the machine.
+        usual = self.time_reads(user.connect(user.tunnel(self.store.members[0]).address), values, math.inf)
 
-        # Only reads have a time limit, because a busy disk delays writes.
-        start = time.monotonic()
-        for key, value in values.items():
-            self.assertEqual((client.call("get", key=key) or {}).get("value"), value)
-            self.assertLess(time.monotonic() - start, PROMPT_SECONDS, f"seconds for up to {CALLS} reads")
+        user.together_for(self.store.proxies, fault)
+        client = user.connect(user.tunnel(self.store.members[0]).address)
+        self.time_reads(client, values, usual + PROMPT_SECONDS)
 
         watch = client.watch(user.prefix)
         for partition in range(self.store.partitions):
@@ -58,3 +58,11 @@ class Routing(Scenarios):
             self.assertEqual(self.store.get(key), "x")
             watch.expect_put(key, "x")
         self.assertEqual([client.lock(user.prefix).token()], self.store.tokens(user.prefix))
+
+    def time_reads(self, client: Client, values: dict[str, str], limit: float) -> float:
+        """Reads the keys, and returns the seconds for all of them."""
+        start = time.monotonic()
+        for key, value in values.items():
+            self.assertEqual((client.call("get", key=key) or {}).get("value"), value)
+            self.assertLess(time.monotonic() - start, limit, f"seconds for up to {CALLS} reads")
+        return time.monotonic() - start
