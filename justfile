@@ -53,7 +53,7 @@ charts:
 kind *tests:
     .ci/kubernetes {{tests}}
 
-# Run the end-to-end suite on the cluster in KUBECONFIG. See tests/kubernetes/suite/main.rs for requirements.
+# Run the end-to-end suite on the cluster in KUBECONFIG. See tests/kubernetes/cluster/suite/main.rs for requirements.
 kubernetes:
     cargo test --no-run --test smoke
     ANNULUS_E2E=1 cargo test --test kubernetes -- --test-threads 1 --nocapture

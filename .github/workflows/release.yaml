@@ -26,7 +26,7 @@ jobs:
         rustup target add aarch64-unknown-linux-gnu
         cargo install --locked --debug mdbook --version '^0.5'
     - run: charts/release/release.py target/dist --repository "$GITHUB_REPOSITORY"
-    - run: sudo env "PATH=$PATH" tests/release/check_release.py target/dist
+    - run: sudo env "PATH=$PATH" tests/kubernetes/release/check_release.py target/dist
     - run: charts/release/publish target/dist "$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
       env:
         GH_TOKEN: ${{ github.token }}

@@ -8,7 +8,7 @@ use crate::backups::{change_schedule, with_schedule};
 use crate::nodes::NAMESPACE;
 use crate::scene::Scene;
 
-const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/kstatus/cases.jsonl");
+const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/kubernetes/kstatus/cases.jsonl");
 
 /// Returns a line with the fields that kstatus reads.
 fn case(name: &str, expected: &str, resource: &Value) -> String {

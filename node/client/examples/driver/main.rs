@@ -1,4 +1,4 @@
-//! The Rust driver of the scenarios for all clients. `tests/clients/README.md` has the protocol.
+//! The Rust driver of the scenarios for all clients. `tests/clients/scenarios/README.md` has the protocol.
 
 mod operations;
 

@@ -1,4 +1,4 @@
-/** The driver of this library for the scenarios in tests/clients, whose README has the protocol. Run it with `node --expose-gc`. */
+/** The driver of this library for the scenarios in tests/clients/scenarios, whose README has the protocol. Run it with `node --expose-gc`. */
 
 import { createInterface } from 'node:readline';
 import { setImmediate as nextTurn } from 'node:timers/promises';

@@ -1,4 +1,4 @@
-"""The driver for the scenarios of all clients. tests/clients/README.md in the repository has its protocol.
+"""The driver for the scenarios of all clients. tests/clients/scenarios/README.md in the repository has its protocol.
 
 With the argument `asyncio`, it uses `AsyncClient`. Otherwise it uses `Client`, with a thread for each call.
 """

@@ -153,7 +153,7 @@ fn each_kind_has_a_cause_and_sets_the_verdict() {
     }
 }
 
-/// tests/monitoring gives these examples to all tools.
+/// tests/kubernetes/monitoring gives these examples to all tools.
 #[test]
 fn the_examples_are_current() {
     let examples = FindingKind::ALL.iter().map(|kind| {

@@ -1,4 +1,4 @@
-// Driver runs the requests of the scenarios for all clients with this library. tests/clients/README.md describes its protocol.
+// Driver runs the requests of the scenarios for all clients with this library. tests/clients/scenarios/README.md describes its protocol.
 package main
 
 import (

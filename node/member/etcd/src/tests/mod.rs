@@ -1,4 +1,4 @@
-//! Tests of the protocol. `tests/etcd` compares it with etcd.
+//! Tests of the protocol. `tests/clients/etcd` compares it with etcd.
 
 mod decoding;
 mod paging;

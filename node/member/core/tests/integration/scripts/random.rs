@@ -4,7 +4,7 @@
 //! Reads must see all writes acknowledged before they started, rejected writes must never be applied, and all members
 //! must converge.
 //!
-//! `ANNULUS_SCHEDULES` sets the number of schedules (default 64). The simulator in `tests/simulator/` covers much more.
+//! `ANNULUS_SCHEDULES` sets the number of schedules (default 64). The simulator in `tests/simulation/simulator/` covers much more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

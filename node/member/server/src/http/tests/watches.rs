@@ -1,4 +1,4 @@
-//! The limits of a member's watches, and watches over HTTP/1. `tests/processes/watches` tests their events.
+//! The limits of a member's watches, and watches over HTTP/1. `tests/processes/long/watches` tests their events.
 
 use annulus_core::changes::WATCH_LEVEL;
 

@@ -1,0 +1,3 @@
+module annulus.dev/tests/clients/etcd/servers
+
+go 1.27.0

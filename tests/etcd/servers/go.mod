@@ -1,3 +1,0 @@
-module annulus.dev/tests/etcd/servers
-
-go 1.27.0

@@ -1,7 +1,0 @@
-//! Watches, locks and elections of the etcd API with real members, under faults and at their limits. `tests/etcd` compares their
-//! responses with those of etcd.
-
-pub(crate) mod clients;
-mod faults;
-mod limits;
-mod locks;
