@@ -91,7 +91,7 @@ func TestItemsKeepTheCallersOrderWhileFewOfThemRun(t *testing.T) {
 }
 
 func TestABatchSendsSingleRequestsToAnOlderStore(t *testing.T) {
-	member := newMember(t, ownCluster)
+	member := newMember(t)
 	checkVersions(t, routedClient(t, member).Batch(limited(t), puts(200)), 7)
 	if batches, singles := member.count("/v1/batch"), member.count("/v1/kv"); batches != 0 || singles != 200 {
 		t.Errorf("%d batches and %d single requests", batches, singles)

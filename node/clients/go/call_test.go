@@ -4,93 +4,27 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 )
 
-func TestTheNextEndpointIsUsedAfterOneHasFailed(t *testing.T) {
-	for name, failure := range map[string]http.HandlerFunc{
-		"silent":       silent,
-		"disconnected": disconnects,
-		"unavailable":  reports(http.StatusServiceUnavailable, "no-leader"),
-		"internal":     reports(http.StatusInternalServerError, "internal"),
-	} {
-		t.Run(name, func(t *testing.T) {
-			failed, healthy := newEndpoint(t, failure), newEndpoint(t, stored())
-			client := clientOf(t, 4*time.Second, failed, healthy)
-			for range 3 {
-				if version, err := client.Put(context.Background(), "key", []byte("value")); err != nil || version != 7 {
-					t.Fatalf("version %d, %v", version, err)
-				}
-			}
-			if len(failed.all()) != 1 || len(healthy.all()) != 3 {
-				t.Errorf("%d requests to the failed endpoint and %d to the other", len(failed.all()), len(healthy.all()))
-			}
-		})
-	}
-}
-
-func TestUnreachableEndpointIsSkipped(t *testing.T) {
-	closed := httptest.NewServer(nil)
-	closed.Close()
-	healthy := newEndpoint(t, stored())
-	client := clientOf(t, 10*time.Second, &endpoint{address: closed.Listener.Addr().String()}, healthy)
-	if _, err := client.Put(context.Background(), "key", nil); err != nil {
-		t.Fatal(err)
-	}
-	if age := healthy.all()[0].header.Get("Idempotency-Age"); age != "" {
-		t.Errorf("the first request that was sent has the age %s", age)
-	}
-}
-
-func TestRetriedWriteSendsItsIdempotencyKeyAndAge(t *testing.T) {
-	fake := newEndpoint(t, disconnects, reports(http.StatusGatewayTimeout, "outcome-unknown"), stored())
-	client := clientOf(t, 10*time.Second, fake)
-	if _, err := client.Put(context.Background(), "key", []byte("value"), IfVersion(6)); err != nil {
-		t.Fatal(err)
-	}
-	requests := fake.all()
-	if len(requests) != 3 {
-		t.Fatalf("%d requests", len(requests))
-	}
-	name := requests[0].header.Get("Idempotency-Key")
-	for i, request := range requests {
-		if request.header.Get("Idempotency-Key") != name || name == "" || request.body != "value" || request.header.Get("If-Match") != `"6"` {
-			t.Errorf("request %d differs: %+v", i, request)
-		}
-		if age := request.header.Get("Idempotency-Age"); (age != "") != (i > 0) || age == "0ms" {
-			t.Errorf("request %d has the age %q", i, age)
-		}
-	}
-}
-
 func TestErrorKindShowsWhetherDataMayHaveChanged(t *testing.T) {
 	put := func(client *Client) error { _, err := client.Put(context.Background(), "key", nil); return err }
 	get := func(client *Client) error { _, err := client.Get(context.Background(), "key"); return err }
 	increment := func(client *Client) error { _, err := client.Increment(context.Background(), "key", 1); return err }
-	unavailable, conflict := reports(http.StatusServiceUnavailable, "no-leader"), reports(http.StatusConflict, "txn-conflict")
+	unavailable := reports(http.StatusServiceUnavailable, "no-leader")
 	for name, test := range map[string]struct {
 		call     func(*Client) error
 		handlers []http.HandlerFunc
 		want     error
 	}{
-		"a write that was never accepted":              {put, []http.HandlerFunc{unavailable}, ErrUnavailable},
-		"a write without a response":                   {put, []http.HandlerFunc{disconnects}, ErrOutcomeUnknown},
-		"a write without a response, then unavailable": {put, []http.HandlerFunc{disconnects, unavailable}, ErrOutcomeUnknown},
-		"a response that is not from a store":          {put, []http.HandlerFunc{answers(http.StatusOK, "hello")}, ErrOutcomeUnknown},
-		"an idempotency key that may have expired":     {put, []http.HandlerFunc{disconnects, reports(409, "idempotency-forgotten")}, ErrOutcomeUnknown},
-		"a retry whose condition fails":                {put, []http.HandlerFunc{disconnects, reports(412, "condition-failed")}, ErrConditionFailed},
-		"a read without a response":                    {get, []http.HandlerFunc{disconnects}, ErrUnavailable},
-		"a transaction in conflict":                    {increment, []http.HandlerFunc{conflict}, ErrUnavailable},
-		"a transaction without a response":             {increment, []http.HandlerFunc{disconnects, conflict}, ErrOutcomeUnknown},
-		"a transaction that can still be in progress":  {increment, []http.HandlerFunc{disconnects, reports(409, "stale-token")}, ErrOutcomeUnknown},
-		"a transaction that is invalid":                {increment, []http.HandlerFunc{disconnects, reports(400, "invalid-json")}, ErrInvalidRequest},
-		"a transaction during an update":               {increment, []http.HandlerFunc{reports(409, "update-unfinished")}, ErrUnavailable},
-		"a sum that is not a number":                   {increment, []http.HandlerFunc{reports(422, "not-a-number")}, ErrInvalidRequest},
-		"a key that does not exist":                    {get, []http.HandlerFunc{reports(404, "key-not-found")}, ErrKeyNotFound},
-		"a path that does not exist":                   {get, []http.HandlerFunc{answers(404, "not found")}, ErrInvalidRequest},
+		"a write that was never accepted": {put, []http.HandlerFunc{unavailable}, ErrUnavailable},
+		"a write without a response":      {put, []http.HandlerFunc{disconnects}, ErrOutcomeUnknown},
+		"a retry whose condition fails":   {put, []http.HandlerFunc{disconnects, reports(412, "condition-failed")}, ErrConditionFailed},
+		"a transaction that is invalid":   {increment, []http.HandlerFunc{disconnects, reports(400, "invalid-json")}, ErrInvalidRequest},
+		"a transaction during an update":  {increment, []http.HandlerFunc{reports(409, "update-unfinished")}, ErrUnavailable},
+		"a key that does not exist":       {get, []http.HandlerFunc{reports(404, "key-not-found")}, ErrKeyNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -103,18 +37,6 @@ func TestErrorKindShowsWhetherDataMayHaveChanged(t *testing.T) {
 	}
 }
 
-func TestARepeatedTransactionHasTheSameID(t *testing.T) {
-	fake := newEndpoint(t, disconnects, answers(200, `{"id":"x","committed":true,"results":[{"version":3,"value":"41"}]}`))
-	sum, err := clientOf(t, 10*time.Second, fake).Increment(context.Background(), "key", 1)
-	if err != nil || sum != 41 {
-		t.Fatalf("the sum %d, %v", sum, err)
-	}
-	first, second := fake.all()[0], fake.all()[1]
-	if id := first.field(t, "id"); id == nil || first.body != second.body {
-		t.Errorf("%s differs from %s", first.body, second.body)
-	}
-}
-
 func TestResultsThatTheStoreHasNotKeptAreAnError(t *testing.T) {
 	fake := newEndpoint(t, disconnects, answers(200, `{"id":"x","committed":true,"results":null}`))
 	done, err := clientOf(t, 10*time.Second, fake).Transaction().Increment("key", 1).Run(context.Background())
@@ -123,13 +45,6 @@ func TestResultsThatTheStoreHasNotKeptAreAnError(t *testing.T) {
 	}
 	if results, err := done.Results(); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("%v, %v", results, err)
-	}
-}
-
-func TestALostWriteIsNotRepeatedAtTheNextPrimary(t *testing.T) {
-	fake := newEndpoint(t, disconnects, reports(http.StatusServiceUnavailable, "not-primary"), stored())
-	if _, err := clientOf(t, 30*time.Second, fake).Put(context.Background(), "key", nil); !errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("a write that was lost: %v", err)
 	}
 }
 

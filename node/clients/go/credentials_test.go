@@ -32,23 +32,6 @@ func replaceFile(t *testing.T, path string, content []byte) string {
 	return path
 }
 
-func TestADeniedRequestIsNotRepeated(t *testing.T) {
-	for _, denial := range denials {
-		client := clientOf(t, defaultTimeout, newEndpoint(t, denial, stored()))
-		expectError(t, errorOf(client.Put(context.Background(), "a", nil)), ErrAccessDenied, "")
-	}
-}
-
-func TestAnUnknownOutcomeStaysUnknownAfterADenial(t *testing.T) {
-	ctx := context.Background()
-	for _, denial := range denials {
-		client := clientOf(t, defaultTimeout, newEndpoint(t, disconnects, denial, disconnects, denial, disconnects, denial))
-		expectError(t, errorOf(client.Put(ctx, "a", nil)), ErrOutcomeUnknown, "was rejected")
-		expectError(t, errorOf(client.Increment(ctx, "a", 1)), ErrOutcomeUnknown, "was rejected")
-		expectError(t, errorOf(client.Lock(ctx, "a")), ErrOutcomeUnknown, "was rejected")
-	}
-}
-
 func TestOneHTTPSEndpointPreventsPlainHTTPForAll(t *testing.T) {
 	fake := newEndpoint(t, stored())
 	client, err := New(fake.address, "https://"+fake.address)

@@ -30,7 +30,7 @@ func lastError[T any](results iter.Seq2[T, error]) (last error) {
 
 // waitingMember is a healthy member without keys, whose locks are held by other clients.
 func waitingMember(t *testing.T) *fakeMember {
-	member := newMember(t, ownCluster)
+	member := newMember(t)
 	member.handle("/v1/kv", answers(http.StatusOK, `{"items":[]}`))
 	member.handle("/v1/locks", func(w http.ResponseWriter, r *http.Request) {
 		if member.count("/v1/locks") == 1 {

@@ -65,7 +65,7 @@ func withoutKey(key string) func(int, fakeItem) string {
 
 // serveBatches adds batches to the ring of a member.
 func (m *fakeMember) serveBatches(handler http.HandlerFunc) {
-	ring := strings.Replace(ringText(m.cluster, m.epoch, m.advertised), "{", `{"batches":true,`, 1)
+	ring := strings.Replace(ringText(m.advertised), "{", `{"batches":true,`, 1)
 	m.handle("/v1/ring", answers(http.StatusOK, ring))
 	m.handle("/v1/batch", handler)
 }
@@ -85,7 +85,7 @@ func routedClient(t *testing.T, members ...*fakeMember) *Client {
 
 // batchingStore returns the only member of a store with batches, and its client.
 func batchingStore(t *testing.T, handler http.HandlerFunc) (*fakeMember, *Client) {
-	member := newMember(t, ownCluster)
+	member := newMember(t)
 	member.serveBatches(handler)
 	return member, routedClient(t, member)
 }

@@ -8,34 +8,26 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 )
 
-const (
-	ownCluster   = "11111111-1111-1111-1111-111111111111"
-	otherCluster = "22222222-2222-2222-2222-222222222222"
-)
-
 // fakeMember is a member of a fake store. It accepts all writes, unless it has a handler.
 type fakeMember struct {
 	address string
 	mutex   sync.Mutex
-	cluster string
-	epoch   int
 	// advertised are the addresses in its ring. The ring has one partition, and the first address leads it.
 	advertised []string
 	// handlers replace the responses for paths with a prefix.
 	handlers map[string]http.HandlerFunc
-	// paths are those of all requests, except the ones for another store.
+	// paths are those of all requests.
 	paths []string
 }
 
-func newMember(t *testing.T, cluster string) *fakeMember {
-	member := &fakeMember{cluster: cluster, epoch: 1, handlers: make(map[string]http.HandlerFunc)}
+func newMember(t *testing.T) *fakeMember {
+	member := &fakeMember{handlers: make(map[string]http.HandlerFunc)}
 	server := httptest.NewServer(member)
 	t.Cleanup(func() {
 		server.CloseClientConnections()
@@ -50,7 +42,7 @@ func newMember(t *testing.T, cluster string) *fakeMember {
 func newMembers(t *testing.T, count int) (members []*fakeMember) {
 	var addresses []string
 	for i := range count {
-		members = append(members, newMember(t, ownCluster))
+		members = append(members, newMember(t))
 		addresses = append(addresses, members[i].address)
 	}
 	for _, member := range members {
@@ -70,10 +62,7 @@ func (m *fakeMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (m *fakeMember) handlerOf(w http.ResponseWriter, r *http.Request) http.HandlerFunc {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	w.Header().Set("Annulus-Epoch", strconv.Itoa(m.epoch))
-	if cluster := r.Header.Get("Annulus-Cluster"); cluster != "" && cluster != m.cluster {
-		return reports(http.StatusMisdirectedRequest, "wrong-cluster")
-	}
+	w.Header().Set("Annulus-Epoch", "1")
 	m.paths = append(m.paths, r.URL.Path)
 	for _, prefix := range slices.Sorted(maps.Keys(m.handlers)) {
 		if strings.HasPrefix(r.URL.Path, prefix) {
@@ -82,7 +71,7 @@ func (m *fakeMember) handlerOf(w http.ResponseWriter, r *http.Request) http.Hand
 	}
 	switch {
 	case r.URL.Path == "/v1/ring":
-		return answers(http.StatusOK, ringText(m.cluster, m.epoch, m.advertised))
+		return answers(http.StatusOK, ringText(m.advertised))
 	case r.URL.Path == "/v1/watch":
 		return streams(silent, progressText("1"))
 	case r.Method == http.MethodDelete:
@@ -96,13 +85,13 @@ func (m *fakeMember) handlerOf(w http.ResponseWriter, r *http.Request) http.Hand
 }
 
 // ringText uses the addresses also as ids.
-func ringText(cluster string, epoch int, addresses []string) string {
+func ringText(addresses []string) string {
 	var members []object
 	for _, address := range addresses {
 		members = append(members, object{"id": address, "client_address": address})
 	}
 	assignments := []object{{"replicas": addresses, "leader": addresses[0]}}
-	return string(object{"cluster": cluster, "epoch": epoch, "members": members, "assignments": assignments}.encode())
+	return string(object{"cluster": "11111111-1111-1111-1111-111111111111", "epoch": 1, "members": members, "assignments": assignments}.encode())
 }
 
 func (m *fakeMember) change(apply func()) {
@@ -166,13 +155,4 @@ func putUntilReceived(t *testing.T, client *Client, member *fakeMember) {
 		must(client.Put(ctx, "key", nil))(t)
 		return member.count("/v1/kv") > before
 	})
-}
-
-// delayed waits before it calls a handler.
-func delayed(delay time.Duration, then http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if sleep(r.Context(), delay) == nil {
-			then(w, r)
-		}
-	}
 }

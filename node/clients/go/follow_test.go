@@ -12,7 +12,7 @@ import (
 
 // versionedMember lists one key, whose version the test can change.
 func versionedMember(t *testing.T) (*fakeMember, *atomic.Uint64) {
-	member, version := newMember(t, ownCluster), new(atomic.Uint64)
+	member, version := newMember(t), new(atomic.Uint64)
 	member.handle("/v1/kv", func(w http.ResponseWriter, r *http.Request) {
 		answers(http.StatusOK, fmt.Sprintf(`{"items":[{"key":"a","version":%d}]}`, version.Load()))(w, r)
 	})
@@ -53,24 +53,6 @@ func TestFollowListsOnceForABurstOfEvents(t *testing.T) {
 	}
 	if listings := member.count("/v1/kv"); listings > 2+int(time.Since(began)/burstPause) {
 		t.Errorf("%d listings in %v", listings, time.Since(began))
-	}
-}
-
-func TestFollowPollsWithoutAWatch(t *testing.T) {
-	for name, failure := range map[string]http.HandlerFunc{
-		"no such path":      answers(http.StatusNotFound, ""),
-		"during an update":  reports(http.StatusConflict, "update-unfinished"),
-		"too many watches":  reports(http.StatusTooManyRequests, "too-many-watches"),
-		"a buffering proxy": silent,
-	} {
-		t.Run(name, func(t *testing.T) {
-			member, version := versionedMember(t)
-			member.handle("/v1/watch", failure)
-			expect := follow(t, member, 10*time.Millisecond)
-			expect(0)
-			expect(version.Add(1))
-			expect(version.Add(1))
-		})
 	}
 }
 

@@ -163,27 +163,6 @@ func (s *liveStore) signal(member int, signal syscall.Signal) error {
 	return syscall.Kill(dev.Members[member].PID, signal)
 }
 
-// disturb kills a member, freezes another one, then freezes two, and so on until the context ends. While two are frozen, no writes are possible.
-func (s *liveStore) disturb(ctx context.Context, t *testing.T) {
-	send := func(signal syscall.Signal, members ...int) {
-		for _, member := range members {
-			if err := s.signal(member%len(s.endpoints), signal); err != nil {
-				t.Errorf("%v: %v", signal, err)
-			}
-		}
-	}
-	for round := 0; ctx.Err() == nil; round++ {
-		frozen := []int{round, round + 1}[:round%3]
-		if len(frozen) == 0 {
-			send(syscall.SIGKILL, round/3)
-		}
-		send(syscall.SIGSTOP, frozen...)
-		_ = sleep(ctx, 3*time.Second)
-		send(syscall.SIGCONT, frozen...)
-		_ = sleep(ctx, 2*time.Second)
-	}
-}
-
 // freePorts returns a port with which the store finds all of its ports free. They are below those that systems give to connections.
 func freePorts(t *testing.T) int {
 	t.Helper()

@@ -32,7 +32,7 @@ func TestAnUnreachableLockIsNeitherRenewedNorReleased(t *testing.T) {
 		"after a question": func(l *Lock) any { return l.Context().Err() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			member := newMember(t, ownCluster)
+			member := newMember(t)
 			held, kept := dropLock(t, member, use)
 			awaitAbandoned(t, held)
 			if held.held.Err() != nil || member.count("/v1/locks") != 1 {
@@ -52,7 +52,7 @@ func TestALockIsReachableThroughWhatItReturns(t *testing.T) {
 		"condition":   func(l *Lock) any { return (&Client{}).Transaction().IfLock(l) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			member := newMember(t, ownCluster)
+			member := newMember(t)
 			held, kept := dropLock(t, member, keep)
 			// Two other locks prove that a whole round of finalizers has run.
 			for range 2 {

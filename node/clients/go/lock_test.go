@@ -94,19 +94,11 @@ func TestALockIsLostWhenAWriteIsRejected(t *testing.T) {
 	_ = ended(t, lock)
 }
 
-func TestALeaseCountsFromTheRequest(t *testing.T) {
-	slow := func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(300 * time.Millisecond)
-		granted("200")(w, r)
-	}
-	fake := newEndpoint(t, slow, granted("60000"), answers(http.StatusNoContent, ""))
+func TestALockIsReleasedOnce(t *testing.T) {
+	fake := newEndpoint(t, granted("60000"), answers(http.StatusNoContent, ""))
 	lock, err := clientOf(t, 10*time.Second, fake).Lock(context.Background(), "job", TTL(time.Minute))
 	if err != nil {
 		t.Fatal(err)
-	}
-	first, second := fake.all()[0], fake.all()[1]
-	if key := first.header.Get("Idempotency-Key"); key == "" || key != second.header.Get("Idempotency-Key") {
-		t.Errorf("the client has asked for another place in the queue")
 	}
 	if err := lock.Release(); err != nil {
 		t.Error(err)
@@ -117,7 +109,7 @@ func TestALeaseCountsFromTheRequest(t *testing.T) {
 	if _, err := lock.Put(context.Background(), "key", nil); !errors.Is(err, ErrLockLost) {
 		t.Errorf("a write after the release: %v", err)
 	}
-	if last := fake.all()[2]; last.method != http.MethodDelete || last.query["token"][0] != "7" || len(fake.all()) != 3 {
+	if last := fake.all()[1]; last.method != http.MethodDelete || last.query["token"][0] != "7" || len(fake.all()) != 2 {
 		t.Errorf("%d requests, the last one is %+v", len(fake.all()), last)
 	}
 }
@@ -153,6 +145,10 @@ func TestALockThatIsHeldNamesItsHolder(t *testing.T) {
 	failed := (*Error)(nil)
 	if !errors.Is(err, ErrLockHeld) || !errors.As(err, &failed) || failed.Holder == nil || failed.Holder.Owner != "b" {
 		t.Errorf("%v", err)
+	}
+	_, err = clientOf(t, 10*time.Second, newEndpoint(t, reports(423, "lock-held"))).Lock(context.Background(), "job")
+	if !errors.As(err, &failed) || failed.Kind != ErrLockHeld || failed.Holder != nil {
+		t.Errorf("without the right to see the holder: %v", err)
 	}
 }
 

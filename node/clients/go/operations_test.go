@@ -22,7 +22,6 @@ func TestOperationsOfARealStore(t *testing.T) {
 	t.Run("expiry", func(t *testing.T) { checkExpiry(ctx, t, client) })
 	t.Run("transactions", func(t *testing.T) { checkTransactions(ctx, t, client) })
 	t.Run("listings", func(t *testing.T) { checkListings(ctx, t, client) })
-	t.Run("changes", func(t *testing.T) { checkChanges(ctx, t, client) })
 	t.Run("moments", func(t *testing.T) { checkMoments(ctx, t, client) })
 	t.Run("locks", func(t *testing.T) { checkLocks(ctx, t, client) })
 }
@@ -147,36 +146,6 @@ func checkListings(ctx context.Context, t *testing.T, client *Client) {
 	}
 	if deleted := must(client.DeletePrefix(ctx, "list/"))(t); deleted != count {
 		t.Errorf("%d keys were deleted", deleted)
-	}
-}
-
-func checkChanges(ctx context.Context, t *testing.T, client *Client) {
-	must(client.Put(ctx, "follow/a", []byte("1")))(t)
-	steps := []func() error{
-		func() error { _, err := client.Put(ctx, "follow/b", []byte("1")); return err },
-		func() error { _, err := client.Put(ctx, "follow/a", []byte("2")); return err },
-		func() error { _, err := client.Delete(ctx, "follow/b"); return err },
-	}
-	wants := []string{"a=1 ", "a=1 b=1 ", "a=2 b=1 ", "a=2 "}
-	for items, err := range client.Follow(ctx, "follow/", time.Hour) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		state := ""
-		for _, name := range []string{"a", "b"} {
-			if item, found := items["follow/"+name]; found {
-				state += name + "=" + string(item.Value) + " "
-			}
-		}
-		if state != wants[0] {
-			t.Fatalf("%q instead of %q", state, wants[0])
-		}
-		if wants = wants[1:]; len(wants) == 0 {
-			return
-		}
-		if err := steps[len(steps)-len(wants)](); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 

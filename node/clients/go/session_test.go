@@ -33,7 +33,7 @@ func TestCloseEndsAllWaits(t *testing.T) {
 
 func TestCloseEndsTheDiscoveryButNotAHeldLock(t *testing.T) {
 	t.Parallel()
-	member := newMember(t, ownCluster)
+	member := newMember(t)
 	member.handle("/v1/ring", silent)
 	client := patientClient(t, member)
 	lock := must(client.Lock(limited(t), "job", TTL(time.Minute)))(t)

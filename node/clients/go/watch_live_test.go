@@ -5,10 +5,8 @@ package annulus
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -132,94 +130,4 @@ func checkInvalidWatches(ctx context.Context, t *testing.T, client *Client) {
 	}
 	expectError(t, errorOf(client.Watch(ctx, keys...)), ErrInvalidRequest, "")
 	expectError(t, errorOf(client.Watch(ctx, From("wrong"))), ErrInvalidRequest, "")
-}
-
-// watchedCounters are keys that one client increments in turn. The events of each key must have the values 1, 2, 3 and so on.
-type watchedCounters struct {
-	watch    *Watch
-	received map[string]int
-}
-
-const watchedKeys = 8
-
-// incrementInTurn applies each increment once, until stop ends. It returns the final values.
-func incrementInTurn(ctx, stop context.Context, t *testing.T, client *Client) map[string]int {
-	written := make(map[string]int)
-	for i := 0; stop.Err() == nil; i++ {
-		key := fmt.Sprintf("watched/%d", i%watchedKeys)
-		transaction := client.Transaction().Increment(key, 1)
-		for _, err := transaction.Run(ctx); err != nil; _, err = transaction.Run(ctx) {
-			if ctx.Err() != nil || !isPassing(t, err) {
-				t.Errorf("an increment has no outcome: %v", err)
-				return written
-			}
-		}
-		written[key]++
-	}
-	return written
-}
-
-// read checks the next change.
-func (c *watchedCounters) read(t *testing.T) {
-	t.Helper()
-	put := nextChange[*PutEvent](t, c.watch)
-	if c.received[put.Key]++; string(put.Value) != strconv.Itoa(c.received[put.Key]) {
-		t.Fatalf("%s is %s, want %d", put.Key, put.Value, c.received[put.Key])
-	}
-}
-
-// failMember sends a signal to the member of the watch, and reads until another member has sent 100 changes.
-func (c *watchedCounters) failMember(t *testing.T, store *liveStore, signal syscall.Signal) (member int) {
-	number := c.watch.number
-	member = int(number) % len(store.endpoints)
-	if err := store.signal(member, signal); err != nil {
-		t.Fatal(err)
-	}
-	failed := time.Now()
-	for c.watch.number == number {
-		c.read(t)
-	}
-	t.Logf("member %d: %v; the next change has arrived after %v", member, signal, time.Since(failed))
-	for range 100 {
-		c.read(t)
-	}
-	return member
-}
-
-func TestAWatchIsExactWhileMembersFail(t *testing.T) {
-	store, ctx := startWatchedStore(t)
-	watch := must(store.client(t).Watch(ctx, Prefix("watched/"), Values()))(t)
-	counters := &watchedCounters{watch: watch, received: make(map[string]int)}
-	writing, stop := context.WithCancel(ctx)
-	var written map[string]int
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		written = incrementInTurn(ctx, writing, t, store.client(t))
-	}()
-	finish := func() {
-		stop()
-		<-stopped
-	}
-	defer finish()
-	// The first member is killed before the program has read any event.
-	for range store.endpoints {
-		killed := counters.failMember(t, store, syscall.SIGKILL)
-		restarted := must(New(store.endpoints[killed]))(t)
-		until(ctx, t, "the member has restarted", func() bool { return errorOf(restarted.Get(ctx, "ready")) == nil })
-	}
-	if err := store.signal(counters.failMember(t, store, syscall.SIGSTOP), syscall.SIGCONT); err != nil {
-		t.Fatal(err)
-	}
-	finish()
-	for key, count := range written {
-		for counters.received[key] < count {
-			counters.read(t)
-		}
-	}
-	// A repeated change would arrive before the deletion of its key.
-	must(store.client(t).DeletePrefix(ctx, "watched/"))(t)
-	for range written {
-		nextChange[*DeleteEvent](t, watch)
-	}
 }

@@ -2,13 +2,10 @@ package annulus
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -119,101 +116,15 @@ func TestAWatchReturnsTypedEvents(t *testing.T) {
 	}
 }
 
-func TestAWatchContinuesAtTheNextEndpoint(t *testing.T) {
-	expired := `{"type":"https://annulus.dev/problems/unauthenticated","status":401}`
-	for name, failure := range map[string]http.HandlerFunc{
-		"broken":           streams(disconnects, putText("1")),
-		"closed":           streams(finishes, putText("1")),
-		"error event":      streams(silent, putText("1"), eventText("error", "1", expired)),
-		"incomplete event": streams(finishes, putText("1"), strings.TrimSuffix(putText("2"), "\n")),
-	} {
-		t.Run(name, func(t *testing.T) {
-			failed, healthy := newEndpoint(t, failure), newEndpoint(t, streams(silent, putText("2")))
-			expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, failed, healthy)), "1", "2")
-			expectStarts(t, failed, "")
-			expectStarts(t, healthy, "1")
-		})
-	}
-}
-
-func TestAnUnknownEventAdvancesTheID(t *testing.T) {
-	fake := newEndpoint(t, streams(finishes, putText("1"), eventText("new", "2", "{}"), ": comment\n\n"), streams(silent, putText("3")))
-	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, fake)), "1", "3")
-	expectStarts(t, fake, "", "2")
-}
-
-func TestBlocksWithoutAnEventAdvanceTheID(t *testing.T) {
-	long := strings.Repeat("x", 8000)
-	fake := newEndpoint(t, streams(finishes, putText("1"), "retry: 250\nid: 2\n\n"), streams(silent, eventText("error", long, "{}")),
-		streams(finishes, "retry: 250\n\nevent: error\ndata: {}\n\n"), streams(silent, putText("3")))
-	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, fake)), "1", "3")
-	expectStarts(t, fake, "", "2", long, long)
-}
-
-func TestAWatchContinuesOnlyAResetThatItHasStarted(t *testing.T) {
-	reset := eventText("reset", "3", `{"reason":"interrupted"}`)
-	fake := newEndpoint(t, streams(finishes, putText("2")), streams(finishes, reset), streams(finishes, putText("4")), streams(silent, putText("5")))
-	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, fake), From("1")), "2", "3", "4", "5")
-	for i, want := range []string{"", "", "continue-reset", "continue-reset"} {
-		if got := fake.all()[i].header.Get("Prefer"); got != want {
-			t.Errorf("request %d prefers %q, want %q", i, got, want)
-		}
-	}
-}
-
-func TestAStreamWithRetryAfterIsARejection(t *testing.T) {
+func TestRetryAfterDoesNotDelayTheNextEndpoint(t *testing.T) {
 	rejects := func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "60")
-		streams(finishes, "retry: 250\nid: 1\n\n", eventText("error", "1", `{"type":"/no-leader","detail":"the detail"}`))(w, r)
+		streams(finishes, "retry: 250\nid: 1\n\n", eventText("error", "1", `{"type":"/no-leader"}`))(w, r)
 	}
-	for _, start := range []WatchOption{From("1"), Current()} {
-		fake := newEndpoint(t, rejects)
-		expectError(t, errorOf(clientOf(t, 30*time.Second, fake).Watch(context.Background(), start)), ErrUnavailable, "the detail")
-		if len(fake.all()) != 1 {
-			t.Errorf("%d requests", len(fake.all()))
-		}
+	for _, full := range []http.HandlerFunc{answers(429, "", "Retry-After", "60"), rejects} {
+		client := clientOf(t, defaultTimeout, newEndpoint(t, full), newEndpoint(t, streams(silent, putText("2"))))
+		expectIDs(t, watchOf(t, client, From("1")), "2")
 	}
-	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, newEndpoint(t, rejects), newEndpoint(t, streams(silent, putText("2")))), From("1")), "2")
-}
-
-func TestAWatchHasAnIDBeforeTheCallReturns(t *testing.T) {
-	fake := newEndpoint(t, streams(finishes, "retry: 100\n\n"), streams(silent), streams(disconnects, progressText("1")), streams(silent, putText("2")))
-	watch := watchOf(t, clientOf(t, 4*time.Second, fake))
-	expectStarts(t, fake, "", "", "")
-	expectIDs(t, watch, "1", "2")
-	expectStarts(t, fake, "", "", "", "1")
-}
-
-func TestTheStartOfAWatchHasADeadline(t *testing.T) {
-	for name, failure := range map[string]http.HandlerFunc{
-		"no response":            silent,
-		"no event":               streams(silent),
-		"too many watches":       reports(429, "too-many-watches"),
-		"not a stream of events": answers(200, "hello"),
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			client := clientOf(t, time.Second, newEndpoint(t, failure))
-			expectError(t, errorOf(client.Watch(context.Background())), ErrUnavailable, "")
-		})
-	}
-}
-
-func TestAWatchRetriesForLongerThanTheTimeout(t *testing.T) {
-	t.Parallel()
-	fake := newEndpoint(t, streams(finishes, putText("1")), answers(429, "", "Retry-After", "2"), reports(500, "internal"),
-		reports(503, "no-leader"), answers(502, ""), disconnects, streams(silent, putText("2")))
-	began := time.Now()
-	expectIDs(t, watchOf(t, clientOf(t, time.Second, fake)), "1", "2")
-	expectStarts(t, fake, "", "1", "1", "1", "1", "1", "1")
-	if taken := time.Since(began); taken < 2*time.Second {
-		t.Errorf("the watch has ignored Retry-After: %v", taken)
-	}
-}
-
-func TestRetryAfterDoesNotDelayTheNextEndpoint(t *testing.T) {
-	full := newEndpoint(t, answers(429, "", "Retry-After", "60"))
-	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, full, newEndpoint(t, streams(silent, putText("1"))))), "1")
 }
 
 func TestShortConnectionsHaveABackoff(t *testing.T) {
@@ -224,32 +135,6 @@ func TestShortConnectionsHaveABackoff(t *testing.T) {
 	if taken := time.Since(began); taken < longestPause {
 		t.Errorf("9 connections in %v", taken)
 	}
-}
-
-func TestAWatchLeavesASilentMember(t *testing.T) {
-	t.Parallel()
-	frozen, healthy := newEndpoint(t, streams(silent, putText("1"))), newEndpoint(t, streams(silent, putText("2")))
-	began := time.Now()
-	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, frozen, healthy)), "1", "2")
-	expectStarts(t, healthy, "1")
-	if taken := time.Since(began); taken < silenceLimit || taken > 2*silenceLimit {
-		t.Errorf("the watch has continued after %v", taken)
-	}
-}
-
-func TestTheTimeBetweenReadsIsNotSilence(t *testing.T) {
-	t.Parallel()
-	late := make(chan struct{})
-	fake := newEndpoint(t, streams(func(w http.ResponseWriter, r *http.Request) {
-		if sleep(r.Context(), silenceLimit+time.Second) == nil {
-			streams(finishes, putText("2"))(w, r)
-		}
-		close(late)
-	}, putText("1")), reports(400, "unexpected-request"))
-	watch := watchOf(t, clientOf(t, defaultTimeout, fake))
-	expectIDs(t, watch, "1")
-	<-late
-	expectIDs(t, watch, "2")
 }
 
 func TestAPermanentErrorEndsAWatch(t *testing.T) {
@@ -329,23 +214,6 @@ func TestAWatchContinuesAfterABreak(t *testing.T) {
 		break
 	}
 	expectIDs(t, watch, "2")
-}
-
-func TestAWatchUsesTheCurrentTokenAndVerifiesMembers(t *testing.T) {
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		streams(finishes, putText(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")))(w, r)
-	}))
-	defer server.Close()
-	bundle := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	files := Credentials{
-		CA:        replaceFile(t, filepath.Join(t.TempDir(), "ca"), bundle),
-		TokenFile: replaceFile(t, filepath.Join(t.TempDir(), "token"), []byte("old")),
-	}
-	watch := watchOf(t, must(NewWithCredentials(files, server.URL))(t))
-	replaceFile(t, files.TokenFile, []byte("new"))
-	expectIDs(t, watch, "old", "new")
-	withoutCA := must(NewWithCredentials(Credentials{TokenFile: files.TokenFile}, server.URL))(t)
-	expectError(t, errorOf(withoutCA.Watch(context.Background())), ErrAccessDenied, "TLS handshake failed")
 }
 
 func TestAScanReportsTheIDOfItsFirstPage(t *testing.T) {

@@ -10,8 +10,8 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable
-from concurrent.futures import Future
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -21,10 +21,16 @@ from waiting import PATIENCE_SECONDS, PROMPT_SECONDS
 
 LIBRARIES = Path(__file__).resolve().parents[3] / "node" / "clients"
 BUILD_SECONDS = 600
+# A driver that is still busy after this time is replaced.
+IDLE_SECONDS = 1
+# Names a Go driver that is already built.
+GO_DRIVER_VARIABLE = "ANNULUS_GO_DRIVER"
 
 
 @functools.cache
 def build_go_driver() -> str:
+    if built := os.environ.get(GO_DRIVER_VARIABLE):
+        return built
     folder = tempfile.mkdtemp(prefix="annulus-go-driver-")
     atexit.register(shutil.rmtree, folder)
     command = ["go", "build", "-buildvcs=false", "-o", f"{folder}/driver", "./internal/driver"]
@@ -40,6 +46,8 @@ COMMANDS: dict[str, Callable[[], list[str]]] = {
     "javascript": lambda: ["node", "--expose-gc", str(LIBRARIES / "javascript/tests/driver.js")],
     "rust": lambda: [str(store_program().parent / "examples/driver")],
 }
+# The Rust library has its own tests against fake members, and its driver has no client certificates.
+WITHOUT_RUST = frozenset(COMMANDS) - {"rust"}
 
 
 def selected_clients() -> list[str]:
@@ -71,20 +79,23 @@ class Call:
         assert "error" not in reply, f"{self} has failed: {reply}"
         return reply["ok"]
 
-    def fails_with(self, *errors: str, seconds: float = PATIENCE_SECONDS) -> None:
+    def fails_with(self, *errors: str, cause: str = "", seconds: float = PATIENCE_SECONDS) -> None:
+        """`cause` is a part of the problem or the text of the error."""
         reply = self.reply(seconds)
         assert reply.get("error") in errors, f"{self} must fail with {' or '.join(errors)}, but the reply is {reply}"
+        assert cause in f"{reply.get('problem')} {reply['text']}", f"the error of {self} must name `{cause}`, but the reply is {reply}"
 
 
 class Driver:
     """A running driver. A library that ignores its endpoints uses `default_endpoint`, and never reaches a store outside the test."""
 
-    def __init__(self, client: str, default_endpoint: str) -> None:
-        variables = {"ANNULUS_ENDPOINT": default_endpoint, "PYTHONPATH": str(LIBRARIES / "python")}
+    def __init__(self, client: str, default_endpoint: str, settings: Mapping[str, str] | None = None) -> None:
+        variables = {"ANNULUS_ENDPOINT": default_endpoint, "PYTHONPATH": str(LIBRARIES / "python"), **(settings or {})}
         pipe = subprocess.PIPE
         self._process = subprocess.Popen(COMMANDS[client](), env=environment(variables), stdin=pipe, stdout=pipe, stderr=pipe)
         self._numbers = itertools.count(1)
         self._calls: dict[int, Call] = {}
+        self._open_clients: set[object] = set()
         self._lock = threading.Lock()
         self._failure: str | None = None
         self.log = b""
@@ -98,6 +109,10 @@ class Driver:
             assert not self._failure, self._failure
             number = next(self._numbers)
             call = self._calls[number] = Call({"n": number, "op": op, **fields})
+            if op == "connect":
+                self._open_clients.add(fields["client"])
+            elif op == "close":
+                self._open_clients.discard(fields["client"])
         # After a broken pipe, `_read_replies` fails the call.
         with suppress(BrokenPipeError):
             self._process.stdin.write(json.dumps(call.request).encode() + b"\n")
@@ -109,6 +124,15 @@ class Driver:
 
     def kill(self) -> None:
         self._process.kill()
+        self._process.wait()
+
+    def close_clients(self) -> bool:
+        """Closes all clients. Returns whether the driver is idle, so that another scenario can use it."""
+        if self._process.poll() is not None:
+            return False
+        for client in list(self._open_clients):
+            self.start("close", client=client)
+        return not wait([call.future for call in list(self._calls.values())], IDLE_SECONDS).not_done
 
     def close(self) -> None:
         assert self._process.stdin

@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from contextlib import ExitStack, closing
 from typing import Any, ClassVar
 
-from drivers import Driver, selected_clients
+from drivers import COMMANDS, Driver, selected_clients
 from handles import LONG_MS, Client
 from local_store import Member, Store, environment, send, store_program
 from tcp_proxy import Port, Proxy
@@ -49,7 +49,7 @@ class User:
     """One client library in one scenario. The names of its keys and locks start with `prefix`."""
 
     def __init__(self, client: str, driver: Driver, store: Store, group: Group, cleanup: ExitStack) -> None:
-        self.prefix = f"{client}.{uuid.uuid4().hex[:8]}."
+        self.client, self.prefix = client, f"{client}.{uuid.uuid4().hex[:8]}."
         self.driver, self._store, self._group, self._cleanup = driver, store, group, cleanup
 
     def together[T](self, action: Callable[[], T]) -> T:
@@ -83,7 +83,53 @@ class User:
         until("the client sends each put to its leader", lambda: all([reaches_leader(*pair) for pair in enumerate(self._store.leaders())]))
 
 
-class Scenarios(unittest.TestCase):
+class ClientTests(unittest.TestCase):
+    """Tests that share a driver for each client, because its start takes more CPU time than most scenarios."""
+
+    clients: ClassVar[frozenset[str]] = frozenset(COMMANDS)
+    # Has the servers of all scenarios. Their ports stay reserved, because a driver still renews the locks of earlier scenarios.
+    cleanup: ClassVar[ExitStack]
+    _idle_drivers: ClassVar[dict[str, Driver]]
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.cleanup, cls._idle_drivers = cls.enterClassContext(ExitStack()), {}
+        cls.addClassCleanup(cls._close_drivers)
+
+    @classmethod
+    def _close_drivers(cls) -> None:
+        for driver in cls._idle_drivers.values():
+            driver.close()
+
+    def run_clients(self, default_endpoint: str, use: Callable[[str, Driver, Group], None]) -> None:
+        """Calls `use` for all selected clients at the same time, and reports each one as a subtest."""
+        clients = [client for client in selected_clients() if client in self.clients]
+        if not clients:
+            self.skipTest("the scenario is not for the clients of ANNULUS_CLIENTS")
+        group = Group(len(clients))
+
+        def run(client: str) -> None:
+            driver = None
+            try:
+                driver = self._idle_drivers.pop(client, None) or Driver(client, default_endpoint)
+                use(client, driver, group)
+            except Exception as error:
+                add_log(error, driver)
+                raise
+            finally:
+                group.leave()
+            if driver.close_clients():
+                self._idle_drivers[client] = driver
+            else:
+                driver.close()
+
+        runs = [in_background(functools.partial(run, client)) for client in clients]
+        for client, outcome in zip(clients, runs, strict=True):
+            with self.subTest(client=client):
+                outcome.result()
+
+
+class Scenarios(ClientTests):
     """Scenarios that share a store. Each one starts without faults."""
 
     store: ClassVar[Store]
@@ -95,6 +141,7 @@ class Scenarios(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         cls.store = cls.enterClassContext(cls.new_store())
+        super().setUpClass()
 
     def setUp(self) -> None:
         self.store.run_members()
@@ -112,26 +159,12 @@ class Scenarios(unittest.TestCase):
 def scenario[S: Scenarios](steps: Callable[[S, User], None]) -> Callable[[S], None]:
     """Converts the steps of one user into a test of all clients."""
 
-    def run(case: S, client: str, group: Group) -> None:
-        with ExitStack() as cleanup:
-            driver = None
-            try:
-                driver = cleanup.enter_context(closing(Driver(client, case.store.endpoints[0])))
-                steps(case, User(client, driver, case.store, group, cleanup))
-            except Exception as error:
-                cleanup.callback(add_log, error, driver)
-                raise
-            finally:
-                group.leave()
-
     @functools.wraps(steps)
     def test(case: S) -> None:
-        clients = selected_clients()
-        group = Group(len(clients))
-        runs = [in_background(functools.partial(run, case, client, group)) for client in clients]
-        for client, outcome in zip(clients, runs, strict=True):
-            with case.subTest(client=client):
-                outcome.result()
+        def use(client: str, driver: Driver, group: Group) -> None:
+            steps(case, User(client, driver, case.store, group, case.cleanup))
+
+        case.run_clients(case.store.endpoints[0], use)
 
     return test
 

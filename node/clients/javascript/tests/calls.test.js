@@ -1,53 +1,15 @@
 /** Retries, errors and connections, against a server that gives prepared responses. */
 
 import assert from 'node:assert/strict';
-import { performance } from 'node:perf_hooks';
 import test from 'node:test';
 import { inspect } from 'node:util';
 
-import { Client, ConditionFailed, InvalidRequest, Item, LockLost, Outcome, OutcomeUnknown, Unavailable } from 'annulus-client';
+import { Client, ConditionFailed, InvalidRequest, Item, LockLost, Outcome, OutcomeUnknown } from 'annulus-client';
 
-import { Fake, HANG, LOST, ok, problem, refusing } from './fake.js';
+import { Fake, LOST, ok, problem } from './fake.js';
 import { all } from './waiting.js';
 
 const NO_LEADER = problem(503, 'no-leader');
-const HTML = { status: 200, body: Buffer.from('<html>') };
-
-test('a write without a response is retried with the same idempotency key', async (t) => {
-  const fake = await Fake.start(t, LOST, problem(504, 'outcome-unknown'), ok(7));
-  assert.equal(await new Client(fake.endpoint).put('a', '1'), 7);
-  const [first, ...repeated] = fake.received;
-  assert.equal(first.headers['idempotency-age'], undefined);
-  assert.equal(repeated.length, 2);
-  for (const { headers } of repeated) {
-    assert.equal(headers['idempotency-key'], first.headers['idempotency-key']);
-    assert.match(String(headers['idempotency-age']), /^[0-9]+ms$/);
-  }
-});
-
-test('each write has its own idempotency key', async (t) => {
-  const fake = await Fake.start(t, ok());
-  const store = new Client(fake.endpoint);
-  await store.put('a', '1');
-  await store.put('a', '1');
-  assert.notEqual(fake.received[0].headers['idempotency-key'], fake.received[1].headers['idempotency-key']);
-});
-
-test('an endpoint without a listener is skipped', async (t) => {
-  const fake = await Fake.start(t, ok(3));
-  const gone = await refusing();
-  for (const endpoints of [[gone, fake.endpoint], [fake.endpoint, gone]]) {
-    const store = new Client(...endpoints);
-    for (let round = 0; round < 3; round += 1) assert.equal(await store.put('a', '1'), 3);
-  }
-});
-
-test('a member that hangs uses a part of the timeout', async (t) => {
-  const [hangs, fake] = [await Fake.start(t, HANG), await Fake.start(t, ok(3))];
-  for (const endpoints of [[hangs.endpoint, fake.endpoint], [fake.endpoint, hangs.endpoint]]) {
-    assert.equal(await new Client(...endpoints, { timeoutMs: 4000 }).put('a', '1'), 3);
-  }
-});
 
 test('the store is asked to give up before the client', async (t) => {
   const fake = await Fake.start(t, ok());
@@ -55,50 +17,8 @@ test('the store is asked to give up before the client', async (t) => {
   assert.deepEqual(fake.received[0].query, { ttl: '1500ms', timeout: '1600ms' });
 });
 
-test('Retry-After is respected', async (t) => {
-  const fake = await Fake.start(t, problem(429, 'overloaded', { headers: { 'Retry-After': '1' } }), ok());
-  const began = performance.now();
-  await new Client(fake.endpoint).put('a', '1');
-  assert.ok(performance.now() - began >= 1000);
-  assert.equal(fake.received.length, 2);
-});
-
-test('a conflict of transactions is repeated', async (t) => {
-  const fake = await Fake.start(t, problem(409, 'txn-conflict'), { status: 200, body: { committed: true, results: [{ version: 4 }] } });
-  assert.deepEqual((await new Client(fake.endpoint).transaction().put('a', '1').run()).results, [4]);
-  assert.equal(fake.received[0].json.id, fake.received[1].json.id);
-});
-
-test('a store that refuses until the timeout has changed nothing', async (t) => {
-  const store = new Client((await Fake.start(t, NO_LEADER)).endpoint, { timeoutMs: 300 });
-  await assert.rejects(store.put('a', '1'), (error) => error instanceof Unavailable && /nothing was changed.*no-leader/.test(error.message));
-  await assert.rejects(store.get('a'), (error) => error instanceof Unavailable && !/changed/.test(error.message));
-});
-
-test('the outcome is unknown if an earlier attempt was lost', async (t) => {
-  const store = new Client((await Fake.start(t, LOST, NO_LEADER)).endpoint, { timeoutMs: 300 });
-  await assert.rejects(store.put('a', '1'), OutcomeUnknown);
-});
-
-test('a lost write is not repeated at the next primary', async (t) => {
-  const store = new Client((await Fake.start(t, LOST, problem(503, 'not-primary'), ok())).endpoint);
-  await assert.rejects(store.put('a', '1'), OutcomeUnknown);
-});
-
-test('a lost read is never an unknown outcome', async (t) => {
-  const store = new Client((await Fake.start(t, LOST)).endpoint, { timeoutMs: 300 });
-  await assert.rejects(store.get('a'), Unavailable);
-});
-
-test('a forgotten write has an unknown outcome', async (t) => {
-  const store = new Client((await Fake.start(t, LOST, problem(409, 'idempotency-forgotten'))).endpoint);
-  await assert.rejects(store.put('a', '1'), (error) => error instanceof OutcomeUnknown && error.problem === 'idempotency-forgotten');
-});
-
-test('a rejected retry settles a write but no transaction', async (t) => {
-  const start = async () => new Client((await Fake.start(t, LOST, problem(409, 'stale-token'))).endpoint);
-  await assert.rejects((await start()).put('a', '1'), LockLost);
-  await assert.rejects((await start()).increment('a'), OutcomeUnknown);
+test('a stale token settles a retried write', async (t) => {
+  await assert.rejects(new Client((await Fake.start(t, LOST, problem(409, 'stale-token'))).endpoint).put('a', '1'), LockLost);
 });
 
 test('a failed condition reports the version', async (t) => {
@@ -108,21 +28,6 @@ test('a failed condition reports the version', async (t) => {
     await assert.rejects(store.put('a', '1', { ifVersion: 8 }), (error) => error instanceof ConditionFailed && error.version === version);
   }
   assert.equal(fake.received[0].headers['if-match'], '"8"');
-});
-
-test('a rejected request is not retried', async (t) => {
-  const fake = await Fake.start(t, problem(422, 'invalid-ttl'));
-  await assert.rejects(new Client(fake.endpoint).put('a', '1', { ttlMs: 0 }), { name: 'InvalidRequest', message: 'it is invalid-ttl' });
-  assert.equal(fake.received.length, 1);
-});
-
-test('another server is not taken for a store', async (t) => {
-  const missing = new Client((await Fake.start(t, { ...HTML, status: 404 })).endpoint);
-  await assert.rejects(missing.get('a'), /not a response from an Annulus member/);
-  await assert.rejects(missing.delete('a'), /not a response from an Annulus member/);
-  const strange = new Client((await Fake.start(t, HTML)).endpoint, { timeoutMs: 300 });
-  await assert.rejects(all(strange.scan('a')), (error) => error instanceof Unavailable && /not from an Annulus/.test(error.message));
-  await assert.rejects(strange.put('a', '1'), (error) => error instanceof OutcomeUnknown && /not from an Annulus/.test(error.message));
 });
 
 test('invalid arguments are rejected without a request', async (t) => {
@@ -141,15 +46,6 @@ test('invalid arguments are rejected without a request', async (t) => {
   }
   assert.ok(new Client('http://[::1]:7070/', 'store.example:7070'));
   assert.equal(fake.received.length, 0);
-});
-
-test('a call ends with its signal', async (t) => {
-  const fake = await Fake.start(t, HANG);
-  const controller = new AbortController();
-  const read = new Client(fake.endpoint).get('a', { signal: controller.signal });
-  await fake.next();
-  controller.abort(new Error('enough'));
-  await assert.rejects(read, /enough/);
 });
 
 test('a connection is reused', async (t) => {

@@ -7,28 +7,19 @@ import { join } from 'node:path';
 import test from 'node:test';
 import { inspect } from 'node:util';
 
-import { AccessDenied, Client, OutcomeUnknown } from 'annulus-client';
+import { AccessDenied, Client } from 'annulus-client';
 
-import { Fake, LOST, ok, problem } from './fake.js';
+import { Fake, ok, problem } from './fake.js';
 
 const DENIALS = [problem(401, 'unauthenticated'), problem(403, 'forbidden'), problem(400, 'tls-required'), { status: 403 }];
 
-test('a denied request is not retried, and its connection is not reused', async (t) => {
+test('the connection of a denied request is not reused', async (t) => {
   for (const denial of DENIALS) {
     const fake = await Fake.start(t, denial, ok());
     const store = new Client(fake.endpoint);
     await assert.rejects(store.put('a', '1'), AccessDenied);
     await store.put('a', '1');
     assert.notEqual(fake.received[0].port, fake.received[1].port);
-  }
-});
-
-test('an unknown outcome stays unknown after a denial', async (t) => {
-  for (const denial of DENIALS) {
-    const store = new Client((await Fake.start(t, LOST, denial, LOST, denial, LOST, denial)).endpoint);
-    await assert.rejects(store.put('a', '1'), OutcomeUnknown);
-    await assert.rejects(store.increment('a'), OutcomeUnknown);
-    await assert.rejects(store.lock('a'), OutcomeUnknown);
   }
 });
 

@@ -89,8 +89,8 @@ const MISUSES = {
 /** @type {Record<string, (request: Request, controller: AbortController) => unknown>} */
 const OPERATIONS = {
   connect(request) {
-    const { endpoints, timeout_ms: timeoutMs, ca, token_file: tokenFile } = request;
-    keep(request, 'client', new Client(...endpoints, { timeoutMs, ca, tokenFile }));
+    const { endpoints, timeout_ms: timeoutMs, discover, ca, token_file: tokenFile, cert, cert_key: certKey } = request;
+    keep(request, 'client', new Client(...endpoints, { timeoutMs, discover, ca, tokenFile, cert, certKey }));
   },
 
   close: (request) => find(request, 'client').close(),
@@ -108,6 +108,8 @@ const OPERATIONS = {
   },
 
   delete: (request) => find(request, 'client').delete(request.key),
+
+  touch: (request) => find(request, 'client').touch(request.key, { ttlMs: request.ttl_ms }),
 
   async batch(request, { signal }) {
     const batch = find(request, 'client').batch();
@@ -197,8 +199,8 @@ async function run(request) {
     if (!Object.hasOwn(OPERATIONS, request.op)) throw new Unsupported(`the operation ${request.op} is unknown`);
     return { ok: (await OPERATIONS[request.op](request, controller)) ?? null };
   } catch (error) {
-    const failure = /** @type {Error} */ (error);
-    return { error: errorName(failure), text: failure.message };
+    const failure = /** @type {Error & { problem?: string }} */ (error);
+    return { error: errorName(failure), text: failure.message, problem: failure.problem ?? '' };
   } finally {
     running.delete(request.n);
   }

@@ -3,7 +3,6 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
-import net from 'node:net';
 
 /**
  * A response. Without a status, the connection is closed instead, or with `hang` stays open without a response.
@@ -65,16 +64,6 @@ export function granted({ validMs = 60_000, token = 7 } = {}) {
  */
 export function lines(...results) {
   return Buffer.from(results.map((result) => `${JSON.stringify(result)}\n`).join(''));
-}
-
-/** Returns an endpoint that refuses connections. */
-export async function refusing() {
-  const server = net.createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = /** @type {net.AddressInfo} */ (server.address());
-  server.close();
-  await once(server, 'close');
-  return `127.0.0.1:${port}`;
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Fake members that have a ring, and accept every request. */
 
-import { Fake, HANG, event, granted, lines, ok, problem, stream } from './fake.js';
+import { Fake, HANG, event, granted, ok, stream } from './fake.js';
 import { until } from './waiting.js';
 
 /** @typedef {import('./fake.js').Received} Received */
@@ -8,16 +8,10 @@ import { until } from './waiting.js';
 
 /** A key of each of the four partitions. Their SHA-256 hashes begin with 0x3e, 0x62, 0xaa and 0xca. */
 export const KEYS = ['b', 'm', 'h', 'a'];
-export const CLUSTER = '00000000-0000-4000-8000-000000000001';
-export const OTHER_CLUSTER = '00000000-0000-4000-8000-000000000002';
+const CLUSTER = '00000000-0000-4000-8000-000000000001';
 
-/** A member. Tests change its fields. */
+/** A member. Tests can replace its replies. */
 export class FakeMember {
-  cluster = CLUSTER;
-  /** Its address in the ring. */
-  advertised = '';
-  /** @type {Record<string, string>} */
-  headers = {};
   /**
    * Returns a reply that replaces the usual one.
    * @type {(request: Received) => Reply | undefined | Promise<Reply | undefined>}
@@ -49,9 +43,8 @@ export class FakeMember {
 
   /** @param {Received} request */
   #reply(request) {
-    const isMisdirected = (request.headers['annulus-cluster'] ?? this.cluster) !== this.cluster;
-    const reply = isMisdirected ? problem(421, 'wrong-cluster') : this.#result(request);
-    return { ...reply, headers: { ...reply.headers, 'annulus-epoch': String(this.#store.epoch), ...this.headers } };
+    const reply = this.#result(request);
+    return { ...reply, headers: { ...reply.headers, 'annulus-epoch': '1' } };
   }
 
   /**
@@ -62,18 +55,14 @@ export class FakeMember {
   #result(request) {
     const { method, path } = request;
     const version = this.#store.members.indexOf(this);
-    if (path === '/v1/ring') return { status: 200, body: this.#store.ring(this.cluster) };
+    if (path === '/v1/ring') return { status: 200, body: this.#store.ring() };
     if (path === '/v1/watch') return stream(event('progress', 'start'));
-    if (path === '/v1/batch') return { status: 200, body: lines(...[...request.json.items].map((_, index) => ({ index, status: 204, version }))) };
     return method === 'POST' ? granted() : ok(version);
   }
 }
 
 /** Three members with the ids `0` to `2`. */
 export class FakeStore {
-  epoch = 1;
-  /** @type {true | undefined} */
-  batches;
   /** The leader of each partition. */
   leaders = [0, 1, 2, 1];
   /** @type {FakeMember[]} */
@@ -82,15 +71,14 @@ export class FakeStore {
   /** @param {{ after: (work: () => void) => void }} test */
   static async start(test) {
     const store = new FakeStore();
-    for (const member of store.members) member.advertised = (await member.server.listen(test)).endpoint;
+    for (const member of store.members) await member.server.listen(test);
     return store;
   }
 
-  /** @param {string} cluster */
-  ring(cluster) {
-    const members = this.members.map(({ advertised }, id) => ({ id: String(id), client_address: advertised }));
+  ring() {
+    const members = this.members.map(({ endpoint }, id) => ({ id: String(id), client_address: endpoint }));
     const assignments = this.leaders.map((leader, partition) => ({ partition, leader: String(leader), replicas: members.map(({ id }) => id) }));
-    return { cluster, epoch: this.epoch, partitions: assignments.length, members, assignments, batches: this.batches };
+    return { cluster: CLUSTER, epoch: 1, partitions: assignments.length, members, assignments };
   }
 
   /**

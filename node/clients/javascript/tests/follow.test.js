@@ -5,7 +5,7 @@ import test from 'node:test';
 
 import { Client, Unavailable } from 'annulus-client';
 
-import { Fake, HANG, event, problem, stream } from './fake.js';
+import { Fake, event, stream } from './fake.js';
 import { LIMIT, LONG_MS, runProgram, until } from './waiting.js';
 
 const PUT = event('put', 'changed', { key: 'a', version: 1 });
@@ -22,10 +22,10 @@ class OneKey {
    * Returns a loop that has yielded the first state.
    * @param {import('node:test').TestContext} t
    */
-  async follow(t, intervalMs = LONG_MS) {
+  async follow(t) {
     const client = new Client((await this.server.listen(t)).endpoint, { timeoutMs: LONG_MS });
     t.after(() => client.close());
-    const states = client.follow('', { intervalMs });
+    const states = client.follow('', { intervalMs: LONG_MS });
     assert.equal(await nextValue(states), 'first');
     return states;
   }
@@ -68,18 +68,6 @@ test('the end of a reset causes a listing', LIMIT, async (t) => {
   // With these events, the watch is never silent.
   await until(async () => (await store.change('second', event('progress', 'p')), store.server.received.length > 2));
   assert.equal(await next, 'second');
-});
-
-test('the store is polled while no watch works', { ...LIMIT, concurrency: true }, async (t) => {
-  const replies = { rejected: problem(409, 'update-unfinished'), limited: problem(429, 'too-many-watches'), buffered: HANG };
-  const run = Object.entries(replies).map(([name, watchReply]) =>
-    t.test(name, async (t) => {
-      const store = Object.assign(new OneKey(), { watchReply });
-      const states = await store.follow(t, 10);
-      for (store.value of ['second', 'third']) assert.equal(await nextValue(states), store.value);
-    }),
-  );
-  await Promise.all(run);
 });
 
 test('an error of the application is not taken for an outage', LIMIT, async (t) => {

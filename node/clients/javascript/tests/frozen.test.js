@@ -1,8 +1,7 @@
-/** Frozen members and slow members. With these long timeouts, only the health checks can end an attempt. */
+/** Frozen members. With these long timeouts, only the health checks can end an attempt. */
 
 import assert from 'node:assert/strict';
 import test from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Client } from 'annulus-client';
 
@@ -14,7 +13,6 @@ import { LIMIT, LONG_MS, until } from './waiting.js';
 
 /** A key whose leader is the client's only endpoint. */
 const [KEY] = KEYS;
-const SLOW_MS = 4000;
 
 /** @type {Record<string, (client: Client, first: FakeMember, second: FakeMember) => Promise<void>>} */
 const CHECKS = {
@@ -27,26 +25,12 @@ const CHECKS = {
     assert.equal(first.requests('/healthz').length, 1);
   },
 
-  async 'a wait for a lock leaves a member that freezes later'(client, first, second) {
-    first.override = ({ method }) => (method === 'POST' ? { hang: true } : undefined);
-    const waiting = client.withLock(KEY, { waitMs: LONG_MS }, () => {});
-    await until(() => first.requests('/healthz').length > 0);
-    first.freeze();
-    await waiting;
-    assert.equal(second.requests('/v1/locks/')[0].headers['idempotency-key'], first.requests('/v1/locks/')[0].headers['idempotency-key']);
-  },
-
   async 'a renewal leaves a frozen member'(client, first, second) {
     first.override = () => granted({ validMs: LONG_MS });
     const lock = await client.lock(KEY, { ttlMs: 1500 });
     first.freeze();
     await until(() => second.requests(`/v1/locks/${KEY}/renew`).length > 0);
     await lock.release();
-  },
-
-  async 'a release leaves a frozen member'(client, first, second) {
-    await client.withLock(KEY, { ttlMs: LONG_MS }, () => first.freeze());
-    assert.equal(second.requests('/v1/locks/').length, 1);
   },
 
   async 'the start of a watch leaves a frozen member'(client, first) {
@@ -70,21 +54,6 @@ test('frozen members', { ...LIMIT, concurrency: true }, async (t) => {
     }),
   );
   await Promise.all(run);
-});
-
-test('a slow member is not abandoned', LIMIT, async (t) => {
-  const store = await FakeStore.start(t);
-  const [first] = store.members;
-  const client = await store.untilRouted(new Client(first.endpoint, { timeoutMs: LONG_MS }));
-  first.override = ({ method }) => (method === 'PUT' ? sleep(SLOW_MS, undefined) : undefined);
-  assert.equal(await client.put(KEY, '1'), 0);
-});
-
-test('the only address is not abandoned', LIMIT, async (t) => {
-  const [first] = (await FakeStore.start(t)).members;
-  first.override = () => sleep(SLOW_MS, undefined);
-  await new Client(first.endpoint, { timeoutMs: LONG_MS, discover: false }).put(KEY, '1');
-  assert.equal(first.requests('/').length, 1);
 });
 
 test('an attempt that was too short gets more time', LIMIT, async (t) => {

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { performance } from 'node:perf_hooks';
 import test from 'node:test';
 
-import { Client, LockHeld, LockLost, OutcomeUnknown } from 'annulus-client';
+import { Client, LockHeld, LockLost } from 'annulus-client';
 
 import { Fake, HANG, LOST, granted, ok, problem } from './fake.js';
 
@@ -25,31 +25,15 @@ test('a lock is held during the work and released after it', async (t) => {
   assert.deepEqual([release.method, release.query.token], ['DELETE', '7']);
 });
 
-test('a wait continues after a lost connection', async (t) => {
-  const fake = await Fake.start(t, LOST, problem(503, 'no-leader'), granted(), ok());
-  await (await new Client(fake.endpoint).lock('job', { waitMs: 60_000 })).release();
-  const requests = fake.received.slice(0, 3);
-  assert.equal(new Set(requests.map(({ headers }) => headers['idempotency-key'])).size, 1);
-  assert.equal(new Set(requests.map(({ json }) => json.owner)).size, 1);
-  const [first, second, third] = requests.map(({ json }) => json.wait_ms);
-  assert.ok(first >= second && second >= third && third > 0);
-});
-
 test('the holder is reported', async (t) => {
   const holder = { owner: 'pod-2', token: 6, description: 'nightly' };
-  const fake = await Fake.start(t, problem(423, 'lock-held', { holder, waiting: 0 }));
+  const fake = await Fake.start(t, problem(423, 'lock-held', { holder, waiting: 0 }), problem(423, 'lock-held'));
   await assert.rejects(new Client(fake.endpoint).lock('job'), (error) => {
     assert.ok(error instanceof LockHeld);
     assert.deepEqual(error.holder, holder);
     return true;
   });
-});
-
-test('a lease that is over before its response is not held', async (t) => {
-  const fake = await Fake.start(t, granted({ validMs: 0 }), granted({ token: 8 }), ok());
-  const lock = await new Client(fake.endpoint).lock('job');
-  assert.equal(lock.token, 8);
-  await lock.release();
+  await assert.rejects(new Client(fake.endpoint).lock('job'), { name: 'LockHeld', holder: null });
 });
 
 test('an ended wait leaves the queue', async (t) => {
@@ -64,14 +48,8 @@ test('an ended wait leaves the queue', async (t) => {
   assert.deepEqual([again.json.wait_ms, release.method, release.query.token], [0, 'DELETE', '7']);
 });
 
-test('a lease is renewed', async (t) => {
-  const fake = await Fake.start(t, granted());
-  const lock = await new Client(fake.endpoint).lock('job', { ttlMs: 600 });
-  await fake.next();
-  for (const renewal of [await fake.next(), await fake.next()]) {
-    assert.deepEqual([renewal.path, renewal.json], ['/v1/locks/job/renew', { token: 7, ttl_ms: 600 }]);
-  }
-  assert.ok(lock.held);
+test('a released lock rejects writes', async (t) => {
+  const lock = await new Client((await Fake.start(t, granted())).endpoint).lock('job');
   await lock.release();
   assert.ok(!lock.held);
   await assert.rejects(lock.put('a', '1'), LockLost);
@@ -126,12 +104,6 @@ test('a release without a response is no error', async (t) => {
   }
 });
 
-test('a rejected release reports a loss', async (t) => {
-  const fake = await Fake.start(t, granted(), NOT_HELD);
-  const lock = await new Client(fake.endpoint).lock('job');
-  await assert.rejects(lock.release(), LockLost);
-});
-
 test('a transaction that only reads has no fence', async (t) => {
   const read = { status: 200, body: { id: '~1', committed: true, results: [{ key: 'a', version: null, value: null }] } };
   const fake = await Fake.start(t, granted(), read, ok());
@@ -139,9 +111,4 @@ test('a transaction that only reads has no fence', async (t) => {
     assert.deepEqual((await lock.transaction().get('a').run()).results, [null]);
   });
   assert.equal(fake.received[1].headers['annulus-fence'], undefined);
-});
-
-test('a lock without a response has an unknown outcome', async (t) => {
-  const fake = await Fake.start(t, LOST);
-  await assert.rejects(new Client(fake.endpoint, { timeoutMs: 300 }).lock('job'), OutcomeUnknown);
 });

@@ -29,18 +29,15 @@ export class Store {
   #folder;
   #process;
   #end;
-  /** The files of a store with TLS. */
-  credentials = { ca: '', tokenFile: '' };
 
   /**
    * @param {string} folder
    * @param {number} port
-   * @param {string[]} flags
    */
-  constructor(folder, port, flags) {
+  constructor(folder, port) {
     this.#folder = folder;
     this.endpoints = Array.from({ length: MEMBERS }, (_, place) => `127.0.0.1:${port + place}`);
-    const command = [binary, 'dev', '--data', folder, '--client-port', `${port}`, '--members', `${MEMBERS}`, ...flags];
+    const command = [binary, 'dev', '--data', folder, '--client-port', `${port}`, '--members', `${MEMBERS}`];
     const output = openSync(join(folder, 'output'), 'w');
     this.#process = spawn('sh', ['-c', STOP_WITH_STDIN, 'sh', ...command], { stdio: ['pipe', output, output] });
     this.#end = once(this.#process, 'exit');
@@ -50,18 +47,14 @@ export class Store {
   /**
    * Starts a store, which ends with the test.
    * @param {{ after: (work: () => Promise<void>) => void }} test
-   * @param {...string} flags
    */
-  static async start(test, ...flags) {
-    const store = new Store(await mkdtemp(join(tmpdir(), 'annulus-')), await freePort(), flags);
+  static async start(test) {
+    const store = new Store(await mkdtemp(join(tmpdir(), 'annulus-')), await freePort());
     test.after(() => store.#stop());
     try {
-      const dev = join(store.#folder, 'dev.json');
       // Until then, `annulus dev` ends if a member is killed.
       await until(async () => (await readFile(join(store.#folder, 'output'), 'utf8')).includes('Annulus is up'));
-      const { ca = '', token_file: tokenFile = '' } = JSON.parse(await readFile(dev, 'utf8'));
-      store.credentials = { ca, tokenFile };
-      await new Client(...store.endpoints, { ...store.credentials, timeoutMs: TEST_TIMEOUT_MS }).get('a');
+      await new Client(...store.endpoints, { timeoutMs: TEST_TIMEOUT_MS }).get('a');
     } catch (error) {
       const output = await readFile(join(store.#folder, 'output'), 'utf8');
       throw new Error(`the store did not start: ${output}`, { cause: error });

@@ -17,7 +17,6 @@ const OPERATIONS = [
   ['a number is incremented', numbers],
   ['a transaction is applied once and as a whole', transactions],
   ['a lock excludes others and fences writes', locks],
-  ['changes are followed', changes],
   ['a moment keeps its state', moments],
 ];
 
@@ -138,18 +137,4 @@ async function moments(client, endpoints) {
   await moment.end();
   await created.end();
   await assert.rejects(created.get('moment/a'), { name: 'InvalidRequest', problem: 'moment-ended' });
-}
-
-/** @param {Client} client */
-async function changes(client) {
-  const controller = new AbortController();
-  const followed = client.follow('followed/', { intervalMs: 50, signal: controller.signal });
-  assert.equal((await followed.next()).value?.size, 0);
-  const version = await client.put('followed/1', '1');
-  const changed = (await followed.next()).value;
-  assert.deepEqual([changed?.get('followed/1')?.text, changed?.get('followed/1')?.version], ['1', version]);
-  await client.delete('followed/1');
-  assert.equal((await followed.next()).value?.size, 0);
-  controller.abort();
-  assert.equal((await followed.next()).done, true);
 }

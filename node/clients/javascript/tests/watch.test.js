@@ -6,9 +6,9 @@ import { performance } from 'node:perf_hooks';
 import test from 'node:test';
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 
-import { Client, InvalidRequest, Unavailable } from 'annulus-client';
+import { Client, InvalidRequest } from 'annulus-client';
 
-import { Fake, HANG, LOST, event, problem, stream } from './fake.js';
+import { Fake, HANG, event, problem, stream } from './fake.js';
 
 /** @typedef {import('./fake.js').Writer} Writer */
 
@@ -18,8 +18,6 @@ const NO_LEADER = problem(503, 'no-leader');
 
 /** @type {Writer} */
 const end = (response) => response.end();
-/** @type {Writer} */
-const destroy = (response) => response.destroy();
 /** @param {string} id */
 const put = (id, value = '') => event('put', id, { key: 'a', version: 1, value });
 /** @param {Fake} fake */
@@ -136,44 +134,10 @@ test('an invalid event is not skipped', LIMIT, async (t) => {
   }
 });
 
-test('a watch continues after its last complete event', LIMIT, async (t) => {
-  const error = event('error', '2', problem(401, 'unauthenticated').body);
-  const refusals = [LOST, problem(429, 'too-many-watches'), NO_LEADER, { status: 502 }, { status: 200, body: Buffer.from('<html>') }];
-  const first = stream(START + put('1') + put('2').slice(0, -1), end);
-  const fake = await Fake.start(t, first, stream(put('2') + error), stream(put('3').slice(0, 20), destroy), ...refusals, stream(put('3')));
-  assert.deepEqual(await takeIds(await open(t, fake), 4), ['start', '1', '2', '3']);
-  assert.deepEqual(sentIds(fake), [undefined, '1', ...Array(refusals.length + 2).fill('2')]);
-  assert.equal(new Set(fake.received.slice(0, 4).map(({ port }) => port)).size, 4);
-});
-
-test('a watch continues after the id of any block', LIMIT, async (t) => {
-  const long = 'x'.repeat(8000);
-  const reset = event('reset', 'r', { reason: 'requested' });
-  const parts = [`${reset}retry: 250\nid: plain\n\n`, event('error', 'failed', NO_LEADER.body), put(long)];
-  const fake = await Fake.start(t, ...parts.map((text) => stream(text, end)), stream(event('progress', 'p')));
-  assert.deepEqual((await take(await open(t, fake, { current: true }), 3)).map(({ type }) => type), ['reset', 'put', 'progress']);
-  assert.deepEqual(sentIds(fake), [undefined, 'plain', 'failed', long]);
-});
-
-test('a watch continues only a reset whose start it has received', LIMIT, async (t) => {
-  const parts = [put('1'), event('reset', '2', { reason: 'interrupted' }), put('3'), put('4')];
-  const fake = await Fake.start(t, ...parts.map((text) => stream(text, end)));
-  await take(await open(t, fake, { from: 'earlier' }), parts.length);
-  assert.deepEqual(fake.received.map(({ headers }) => headers.prefer), [undefined, undefined, 'continue-reset', 'continue-reset']);
-});
-
-test('a stream with Retry-After is a temporary rejection', LIMIT, async (t) => {
-  const rejection = stream(`retry: 250\n\nevent: error\ndata: ${JSON.stringify(NO_LEADER.body)}\n\n`, end);
-  rejection.headers = { ...rejection.headers, 'retry-after': '1' };
-  for (const from of [undefined, 'earlier']) {
-    const fake = await Fake.start(t, { ...rejection, headers: { ...rejection.headers, 'retry-after': '3600' } });
-    await assert.rejects(open(t, fake, { from, timeoutMs: 60_000 }), { name: 'Unavailable', message: /no-leader/ });
-  }
-  const fake = await Fake.start(t, stream(START, end), rejection, stream(put('1')));
-  const began = performance.now();
-  assert.deepEqual(await takeIds(await open(t, fake), 2), ['start', '1']);
-  assert.ok(performance.now() - began >= 1000);
-  assert.deepEqual(sentIds(fake), [undefined, 'start', 'start']);
+test('a watch reconnects with a new connection', LIMIT, async (t) => {
+  const fake = await Fake.start(t, stream(START, end), stream(put('1')));
+  await take(await open(t, fake), 2);
+  assert.notEqual(fake.received[0].port, fake.received[1].port);
 });
 
 test('a watch keeps its connection while the program blocks the event loop', LIMIT, async (t) => {
@@ -187,20 +151,6 @@ test('a watch keeps its connection while the program blocks the event loop', LIM
   await nextTurn();
   response.write(put('1'), () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5200));
   assert.deepEqual([await ids, fake.received.length], [['start', '1'], 1]);
-});
-
-test('a watch has an id when it is returned', LIMIT, async (t) => {
-  const fake = await Fake.start(t, stream(': nothing\n\n', end), stream(': nothing\n\n'), stream(START, destroy), stream(put('1')));
-  const watch = await open(t, fake, { timeoutMs: 4000 });
-  assert.equal(fake.received.length, 3);
-  assert.deepEqual(await takeIds(watch, 2), ['start', '1']);
-  assert.deepEqual(sentIds(fake), [undefined, undefined, undefined, 'start']);
-});
-
-test('the first connection has a deadline', LIMIT, async (t) => {
-  for (const reply of [HANG, NO_LEADER, stream(': nothing\n\n'), stream(event('error', '1', NO_LEADER.body))]) {
-    await assert.rejects(open(t, await Fake.start(t, reply), { timeoutMs: 300 }), Unavailable);
-  }
 });
 
 test('reconnecting has growing pauses and no deadline', LIMIT, async (t) => {
@@ -227,29 +177,9 @@ test('a permanent error is thrown', LIMIT, async (t) => {
   }
 });
 
-test('long waits of a watch', { ...LIMIT, concurrency: true }, async (t) => {
-  t.mock.method(Math, 'random', () => 0);
-  const silent = t.test('a silent member is left for another one', async (t) => {
-    const [first, second] = [await Fake.start(t, stream(START)), await Fake.start(t, stream(put('1')))];
-    const watch = await new Client(first.endpoint, second.endpoint).watch();
-    t.after(() => watch.close());
-    const began = performance.now();
-    assert.deepEqual(await takeIds(watch, 2), ['start', '1']);
-    assert.ok(performance.now() - began > 4900);
-    assert.deepEqual([sentIds(first), sentIds(second)], [[undefined], ['start']]);
-  });
-  const slow = t.test('a slow application keeps its connection', async (t) => {
-    const fake = await Fake.start(t, stream(START + put('1'), (response) => sleep(6000).then(() => response.write(put('2')))));
-    const watch = await open(t, fake);
-    await take(watch, 2);
-    await sleep(5500);
-    assert.deepEqual([await takeIds(watch, 1), fake.received.length], [['2'], 1]);
-  });
-  const refused = t.test('a long Retry-After is shortened', async (t) => {
-    const fake = await Fake.start(t, stream(START, end), problem(503, 'overloaded', { headers: { 'Retry-After': '3600' } }), stream(put('1')));
-    assert.deepEqual(await takeIds(await open(t, fake), 2), ['start', '1']);
-  });
-  await Promise.all([silent, slow, refused]);
+test('a long Retry-After is shortened', LIMIT, async (t) => {
+  const fake = await Fake.start(t, stream(START, end), problem(503, 'overloaded', { headers: { 'Retry-After': '3600' } }), stream(put('1')));
+  assert.deepEqual(await takeIds(await open(t, fake), 2), ['start', '1']);
 });
 
 test('close, the signal and break end a watch and its connection', LIMIT, async (t) => {

@@ -1,7 +1,6 @@
-/** Watches with a real store, also while its members are killed and frozen. */
+/** The types of events, with a real store. */
 
 import assert from 'node:assert/strict';
-import { performance } from 'node:perf_hooks';
 import test from 'node:test';
 
 import { Client, InvalidRequest } from 'annulus-client';
@@ -10,9 +9,6 @@ import { TEST_TIMEOUT_MS, Store, fill, live } from './processes.js';
 
 /** @typedef {import('annulus-client').Watch} Watch */
 /** @typedef {(client: Client, signal: AbortSignal) => Promise<void>} Check */
-
-/** Time for which members are killed and frozen. */
-const DISTURBANCE_MS = 15_000;
 
 /**
  * Returns the next event that is not `progress`.
@@ -86,53 +82,4 @@ const CHECKS = {
 test('watches with a real store', live, async (t) => {
   const client = new Client(...(await Store.start(t)).endpoints, { timeoutMs: TEST_TIMEOUT_MS });
   for (const [name, check] of Object.entries(CHECKS)) await t.test(name, (t) => check(client, endOf(t)));
-});
-
-test('a watch that was never read continues when its member is killed', live, async (t) => {
-  const store = await Store.start(t);
-  t.mock.method(Math, 'random', () => 0);
-  const client = new Client(...store.endpoints);
-  const watch = await client.watch({ prefixes: ['a/'], signal: endOf(t) });
-  const began = performance.now();
-  const killed = store.kill(0);
-  const changed = nextChange(watch).finally(() => t.diagnostic(`the event arrived after ${Math.round(performance.now() - began)} ms`));
-  const version = await new Client(...store.endpoints.slice(1)).put('a/1', '1');
-  assert.equal((await changed).version, version);
-  await killed;
-});
-
-test('no event is missing or repeated while members fail', live, async (t) => {
-  const store = await Store.start(t);
-  const connect = () => new Client(...store.endpoints, { timeoutMs: TEST_TIMEOUT_MS });
-  const signal = endOf(t);
-  const keys = Array.from({ length: 4 }, (_, number) => `counted/${number}`);
-  const watches = await Promise.all(keys.map(() => connect().watch({ prefixes: ['counted/'], values: true, signal })));
-  let isOver = false;
-
-  /** @param {string} key */
-  const write = async (key) => {
-    const [client, written] = [connect(), /** @type {string[]} */ ([])];
-    while (!isOver) written.push(String(await client.increment(key)));
-    await client.delete(key);
-    return written;
-  };
-  /** @param {Watch} watch */
-  const read = async (watch) => {
-    const values = keys.map(() => /** @type {string[]} */ ([]));
-    for (let deleted = 0; deleted < keys.length; ) {
-      const event = await nextChange(watch);
-      assert.notEqual(event.type, 'reset', event.reason);
-      if (event.type === 'delete') deleted += 1;
-      else values[keys.indexOf(event.key)].push(event.text);
-    }
-    return values;
-  };
-  const disturbed = store.disturb(DISTURBANCE_MS).finally(() => (isOver = true));
-  const [writing, reading] = [Promise.all(keys.map(write)), Promise.all(watches.map(read))];
-  for (const ended of await Promise.allSettled([disturbed, writing, reading])) {
-    if (ended.status === 'rejected') throw ended.reason;
-  }
-  const written = await writing;
-  assert.ok(written.every(({ length }) => length > 0));
-  for (const values of await reading) assert.deepEqual(values, written);
 });

@@ -79,6 +79,7 @@ class Driver:
             result = {"ok": await getattr(self, f"do_{request['op']}", self.unsupported)(request)}
         except (Exception, asyncio.CancelledError) as error:
             result = {"error": ERRORS.get(type(error).__name__, "other"), "text": str(error) or repr(error)}
+            result["problem"] = getattr(error, "problem", None) or ""
         del self.tasks[request["n"]]
         self.cancellers.pop(request["n"], None)
         print(json.dumps({"n": request["n"], **result}), flush=True)
@@ -97,7 +98,7 @@ class Driver:
 
     async def do_connect(self, request: Request) -> None:
         self.objects["client", request["client"]] = self.connect(
-            *request["endpoints"], **options(request, "timeout_ms", "ca", "token_file")
+            *request["endpoints"], **options(request, "timeout_ms", "discover", "ca", "token_file", "cert", "cert_key")
         )
 
     async def do_close(self, request: Request) -> None:
@@ -117,6 +118,9 @@ class Driver:
 
     async def do_delete(self, request: Request) -> Any:
         return await self.call(self.find(request, "client").delete, request["key"])
+
+    async def do_touch(self, request: Request) -> Any:
+        return await self.call(self.find(request, "client").touch, request["key"], **options(request, "ttl_ms"))
 
     async def do_batch(self, request: Request) -> Any:
         batch = self.find(request, "client").batch()

@@ -28,15 +28,12 @@ STOP_WITH_STDIN = '"$@" & read -r _; kill "$!"; wait "$!"'
 class Store:
     """The store. Use it with `with`, which stops it and removes its data."""
 
-    def __init__(self, *, tls: bool = False) -> None:
-        self._flags = ["--tls"] if tls else []
-
     def __enter__(self) -> Store:
         self._folder = tempfile.TemporaryDirectory(prefix="annulus-")
         self._data = Path(self._folder.name)
         port = _free_port()
         self.endpoints = [f"127.0.0.1:{port + place}" for place in range(MEMBERS)]
-        command = [BINARY, "dev", "--data", str(self._data), "--client-port", str(port), "--members", str(MEMBERS), *self._flags]
+        command = [BINARY, "dev", "--data", str(self._data), "--client-port", str(port), "--members", str(MEMBERS)]
         with (self._data / "output").open("wb") as output:
             self._process = subprocess.Popen(
                 ["sh", "-c", STOP_WITH_STDIN, "sh", *command], stdin=subprocess.PIPE, stdout=output, stderr=output
@@ -44,10 +41,7 @@ class Store:
         try:
             # Until then, `annulus dev` ends if a member is killed.
             self._wait_for(lambda: b"Annulus is up" in (self._data / "output").read_bytes())
-            dev = json.loads((self._data / "dev.json").read_text())
-            self.ca: str = dev.get("ca") or ""
-            self.token_file: str = dev.get("token_file") or ""
-            with Client(*self.endpoints, timeout=TEST_TIMEOUT, ca=self.ca, token_file=self.token_file) as client:
+            with Client(*self.endpoints, timeout=TEST_TIMEOUT) as client:
                 client.get("a")
         except BaseException as error:
             output_text = (self._data / "output").read_text()

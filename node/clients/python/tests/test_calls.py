@@ -6,7 +6,6 @@ import socket
 import threading
 import time
 import unittest
-from collections.abc import Iterator
 
 from annulus import (
     AnnulusError,
@@ -18,105 +17,25 @@ from annulus import (
     LockLost,
     Outcome,
     OutcomeUnknown,
-    Unavailable,
 )
 from annulus._sync.runtime import SocketConnection
 
-from .fake import HANG, LOST, Fake, Reply, ok, problem
+from .fake import LOST, Fake, Reply, ok, problem
 
 NO_LEADER = problem(503, "no-leader")
 
 
-@contextlib.contextmanager
-def refusing() -> Iterator[str]:
-    """An endpoint that refuses connections. Its port stays reserved."""
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        yield f"127.0.0.1:{reserved.getsockname()[1]}"
-
-
 class Retries(unittest.TestCase):
-    def test_a_write_is_retried_with_the_same_idempotency_key(self) -> None:
-        unknown = problem(504, "outcome-unknown")
-        with Fake(LOST, unknown, ok(7)) as fake, Client(fake.endpoint) as store:
-            self.assertEqual(store.put("a", "1"), 7)
-            first, second, third = fake.next(), fake.next(), fake.next()
-            self.assertNotIn("idempotency-age", first.headers)
-            for repeated in (second, third):
-                self.assertEqual(repeated.headers["idempotency-key"], first.headers["idempotency-key"])
-                self.assertRegex(repeated.headers["idempotency-age"], "^[0-9]+ms$")
-
-    def test_each_write_has_its_own_idempotency_key(self) -> None:
-        with Fake(ok()) as fake, Client(fake.endpoint) as store:
-            store.put("a", "1")
-            store.put("a", "1")
-            self.assertNotEqual(fake.next().headers["idempotency-key"], fake.next().headers["idempotency-key"])
-
-    def test_an_endpoint_without_a_listener_is_skipped(self) -> None:
-        with refusing() as gone, Fake(ok(3)) as fake:
-            for endpoints in ((gone, fake.endpoint), (fake.endpoint, gone)):
-                with Client(*endpoints) as store:
-                    self.assertEqual([store.put("a", "1") for _ in range(3)], [3, 3, 3])
-
-    def test_a_member_that_hangs_uses_a_part_of_the_timeout(self) -> None:
-        with Fake(HANG) as hangs, Fake(ok(3)) as fake:
-            for endpoints in ((hangs.endpoint, fake.endpoint), (fake.endpoint, hangs.endpoint)):
-                with Client(*endpoints, timeout=4) as store:
-                    self.assertEqual(store.put("a", "1"), 3)
-
     def test_the_store_is_asked_to_give_up_before_the_client(self) -> None:
         with Fake(ok()) as fake, Client(fake.endpoint, timeout=8) as store:
             store.put("a", "1", ttl=1.5)
             self.assertEqual(fake.next().query, {"ttl": "1500ms", "timeout": "1600ms"})
 
-    def test_retry_after_is_respected(self) -> None:
-        busy = problem(429, "overloaded", {"Retry-After": "1"})
-        with Fake(busy, ok()) as fake, Client(fake.endpoint) as store:
-            began = time.monotonic()
-            store.put("a", "1")
-            self.assertGreaterEqual(time.monotonic() - began, 1)
-            self.assertEqual(fake.count(), 2)
-
-    def test_a_conflict_of_transactions_is_repeated(self) -> None:
-        done = Reply(200, {"id": "x", "committed": True, "results": [{"version": 4}]})
-        with Fake(problem(409, "txn-conflict"), done) as fake, Client(fake.endpoint) as store:
-            self.assertEqual(store.transaction().put("a", "1").run().results, [4])
-            self.assertEqual(fake.next().json["id"], fake.next().json["id"])
-
 
 class Errors(unittest.TestCase):
-    def test_a_store_that_refuses_until_the_timeout_has_changed_nothing(self) -> None:
-        with Fake(NO_LEADER) as fake, Client(fake.endpoint, timeout=0.3) as store:
-            with self.assertRaisesRegex(Unavailable, "nothing was changed.*no-leader"):
-                store.put("a", "1")
-            with self.assertRaises(Unavailable) as caught:
-                store.get("a")
-            self.assertNotIn("changed", str(caught.exception))
-
-    def test_the_outcome_is_unknown_if_an_earlier_attempt_was_lost(self) -> None:
-        with Fake(LOST, NO_LEADER) as fake, Client(fake.endpoint, timeout=0.3) as store, self.assertRaises(OutcomeUnknown):
+    def test_a_stale_token_settles_a_retried_write(self) -> None:
+        with Fake(LOST, problem(409, "stale-token")) as fake, Client(fake.endpoint) as store, self.assertRaises(LockLost):
             store.put("a", "1")
-
-    def test_a_lost_write_is_not_repeated_at_the_next_primary(self) -> None:
-        with Fake(LOST, problem(503, "not-primary"), ok()) as fake, Client(fake.endpoint) as store, self.assertRaises(OutcomeUnknown):
-            store.put("a", "1")
-
-    def test_a_lost_read_is_never_an_unknown_outcome(self) -> None:
-        with Fake(LOST) as fake, Client(fake.endpoint, timeout=0.3) as store, self.assertRaises(Unavailable):
-            store.get("a")
-
-    def test_a_forgotten_write_has_an_unknown_outcome(self) -> None:
-        with Fake(LOST, problem(409, "idempotency-forgotten")) as fake, Client(fake.endpoint) as store:
-            with self.assertRaises(OutcomeUnknown) as caught:
-                store.put("a", "1")
-            self.assertEqual(caught.exception.problem, "idempotency-forgotten")
-
-    def test_a_rejected_retry_settles_a_write_but_no_transaction(self) -> None:
-        stale = problem(409, "stale-token")
-        with Fake(LOST, stale) as fake, Client(fake.endpoint) as store, self.assertRaises(LockLost):
-            store.put("a", "1")
-        with Fake(LOST, stale) as fake, Client(fake.endpoint) as store, self.assertRaises(OutcomeUnknown):
-            store.increment("a")
 
     def test_a_failed_condition_reports_the_version(self) -> None:
         failed = problem(412, "condition-failed", {"ETag": '"9"'})
@@ -126,24 +45,6 @@ class Errors(unittest.TestCase):
                     store.put("a", "1", if_version=8)
                 self.assertEqual(caught.exception.version, version)
             self.assertEqual(fake.next().headers["if-match"], '"8"')
-
-    def test_a_rejected_request_is_not_repeated(self) -> None:
-        with Fake(problem(422, "invalid-ttl")) as fake, Client(fake.endpoint) as store:
-            with self.assertRaisesRegex(InvalidRequest, "it is invalid-ttl"):
-                store.put("a", "1", ttl=0)
-            self.assertEqual(fake.count(), 1)
-
-    def test_another_server_is_not_taken_for_a_store(self) -> None:
-        with Fake(Reply(404, b"<html>")) as fake, Client(fake.endpoint) as store:
-            with self.assertRaisesRegex(InvalidRequest, "not a response from an Annulus member"):
-                store.get("a")
-            with self.assertRaisesRegex(InvalidRequest, "not a response from an Annulus member"):
-                store.delete("a")
-        with Fake(Reply(200, b"<html>")) as fake, Client(fake.endpoint, timeout=0.3) as store:
-            with self.assertRaisesRegex(Unavailable, "not from an Annulus member"):
-                list(store.scan("a"))
-            with self.assertRaisesRegex(OutcomeUnknown, "not from an Annulus member"):
-                store.put("a", "1")
 
     def test_invalid_arguments_are_rejected_without_a_request(self) -> None:
         with Fake(ok()) as fake, Client(fake.endpoint) as store:
@@ -333,7 +234,3 @@ class Operations(unittest.TestCase):
         with Fake(done) as fake, Client(fake.endpoint) as store:
             store.transaction().get("a").run()
             self.assertNotIn("id", fake.next().json)
-
-
-if __name__ == "__main__":
-    unittest.main()

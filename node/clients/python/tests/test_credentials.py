@@ -1,4 +1,4 @@
-"""Invalid credentials and denied requests, without a store."""
+"""Invalid credentials, without a store."""
 
 import tempfile
 import traceback
@@ -6,26 +6,12 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from annulus import AccessDenied, Client, InvalidRequest, OutcomeUnknown, Unavailable
+from annulus import Client, InvalidRequest, Unavailable
 
-from .fake import LOST, Fake, Reply, ok, problem
-
-DENIALS = [problem(401, "unauthenticated"), problem(403, "forbidden"), problem(400, "tls-required"), Reply(403, b"a proxy")]
+from .fake import Fake, ok
 
 
 class Credentials(unittest.TestCase):
-    def test_a_denied_request_is_not_repeated(self) -> None:
-        for denial in DENIALS:
-            with Fake(denial, ok()) as fake, Client(fake.endpoint) as store:
-                self.assertRaises(AccessDenied, store.put, "a", "1")
-
-    def test_an_unknown_outcome_stays_unknown_after_a_denial(self) -> None:
-        for denial in DENIALS:
-            with Fake(*[LOST, denial] * 3) as fake, Client(fake.endpoint) as store:
-                self.assertRaises(OutcomeUnknown, store.put, "a", "1")
-                self.assertRaises(OutcomeUnknown, store.increment, "a")
-                self.assertRaises(OutcomeUnknown, store.lock("a").acquire)
-
     def test_one_https_endpoint_prevents_plain_http_for_all(self) -> None:
         with Fake(ok()) as first, Fake(ok()) as second, Client(f"https://{first.endpoint}", second.endpoint, timeout=0.3) as store:
             self.assertRaises(Unavailable, store.put, "a", "1")

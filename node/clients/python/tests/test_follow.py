@@ -1,4 +1,4 @@
-"""Followers, and the parts of the watch protocol that they rely on."""
+"""Followers, against a server that gives prepared responses."""
 
 import asyncio
 import queue
@@ -6,10 +6,8 @@ import unittest
 from collections.abc import Iterator
 from unittest import mock
 
-from annulus import Unavailable
-
 from .both import User, both, until
-from .fake import TEST_TIMEOUT, Fake, Reply, event, events, problem
+from .fake import TEST_TIMEOUT, Reply, event
 from .fake_store import FakeStore
 
 
@@ -43,16 +41,6 @@ class Following(unittest.TestCase):
         self.assertEqual([each.headers["last-event-id"] for each in member.accepted if each.path == "/v1/watch"], ["listed"])
 
     @both
-    async def test_a_follower_polls_if_its_watch_is_rejected(self, user: User) -> None:
-        for rejection in (problem(409, "update-unfinished"), problem(429, "too-many-watches", {"Retry-After": "60"})):
-            (member,) = FakeStore(user.cleanup, 1).members
-            member.replies["/v1/watch"] = rejection
-            states = user.connect(member.endpoint).follow("", interval=0.01)
-            for value in "123":
-                member.replies["/v1/kv"] = page(a=value)
-                self.assertEqual((await user.next(states))["a"].text, value)
-
-    @both
     async def test_closing_the_follower_or_the_client_ends_the_wait(self, user: User) -> None:
         for closes_client in (False, True):
             (member,) = FakeStore(user.cleanup, 1).members
@@ -64,25 +52,3 @@ class Following(unittest.TestCase):
             await until(lambda: member.count_of("GET", "/v1/watch"))
             await user.call((client if closes_client else states).close)
             self.assertIsNone(await waiting)
-
-
-class Protocol(unittest.TestCase):
-    @both
-    async def test_a_stream_with_retry_after_is_a_temporary_failure(self, user: User) -> None:
-        error = b"retry: 250\nid: a\n\n" + event("error", "a", **problem(503, "no-leader").body)
-        with Fake(Reply(200, headers={"Retry-After": "60"}, parts=[error])) as fake:
-            client = user.connect(fake.endpoint, timeout=30)
-            for after in (None, "a"):
-                with self.assertRaisesRegex(Unavailable, "it is no-leader"):
-                    await user.call(client.watch, after=after)
-            self.assertEqual(fake.count(), 2)
-
-    @both
-    async def test_a_reset_continues_after_a_long_id_or_an_id_without_an_event(self, user: User) -> None:
-        long = "x" * 8000
-        first = events(event("reset", "r", reason="requested"), event("put", long, key="a", version=1))
-        with Fake(first, events(b"retry: 250\nid: later\n\n"), events(event("progress", "p"), hang=True)) as fake:
-            watch = await user.call(user.connect(fake.endpoint).watch, current=True)
-            self.assertEqual([(await user.next(watch)).id for _ in range(3)], ["r", long, "p"])
-            sent = [(headers.get("last-event-id"), headers.get("prefer")) for headers in (fake.next().headers for _ in range(3))]
-            self.assertEqual(sent, [(None, None), (long, "continue-reset"), ("later", "continue-reset")])

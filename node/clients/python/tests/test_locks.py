@@ -7,7 +7,7 @@ import threading
 import time
 import unittest
 
-from annulus import Client, Holder, LockHeld, LockLost, OutcomeUnknown
+from annulus import Client, Holder, LockHeld, LockLost
 
 from .fake import HANG, LOST, TEST_TIMEOUT, Fake, Reply, granted, ok, problem
 
@@ -30,27 +30,13 @@ class Acquiring(unittest.TestCase):
             self.assertEqual(put.headers["annulus-fence"], "jobs%2Fa%20b=7")
             self.assertEqual((release.method, release.query["token"]), ("DELETE", "7"))
 
-    def test_a_wait_continues_after_a_lost_connection(self) -> None:
-        with Fake(LOST, problem(503, "no-leader"), granted(), ok()) as fake, Client(fake.endpoint) as store:
-            with store.lock("job", wait=60):
-                pass
-            requests = [fake.next() for _ in range(3)]
-            self.assertEqual(len({request.headers["idempotency-key"] for request in requests}), 1)
-            self.assertEqual(len({request.json["owner"] for request in requests}), 1)
-            waits = [request.json["wait_ms"] for request in requests]
-            self.assertEqual(waits, sorted(waits, reverse=True))
-            self.assertGreater(waits[2], 0)
-
     def test_the_holder_is_reported(self) -> None:
         holder = {"owner": "pod-2", "token": 6, "description": "nightly"}
-        with Fake(problem(423, "lock-held", holder=holder, waiting=0)) as fake, Client(fake.endpoint) as store:
-            with self.assertRaises(LockHeld) as caught:
-                store.lock("job").acquire()
-            self.assertEqual(caught.exception.holder, Holder("pod-2", "nightly", 6))
-
-    def test_a_lease_that_is_over_before_its_response_is_not_held(self) -> None:
-        with Fake(granted(valid_ms=0, token=7), granted(token=8), ok()) as fake, Client(fake.endpoint) as store, store.lock("job") as lock:
-            self.assertEqual(lock.token, 8)
+        with Fake(problem(423, "lock-held", holder=holder, waiting=0), problem(423, "lock-held")) as fake, Client(fake.endpoint) as store:
+            for expected in (Holder("pod-2", "nightly", 6), None):
+                with self.assertRaises(LockHeld) as caught:
+                    store.lock("job").acquire()
+                self.assertEqual(caught.exception.holder, expected)
 
     @unittest.skipUnless(hasattr(signal, "pthread_kill"), "this platform cannot send a signal to a thread")
     def test_an_interrupted_wait_leaves_the_queue(self) -> None:
@@ -71,16 +57,6 @@ class Acquiring(unittest.TestCase):
 
 
 class Losing(unittest.TestCase):
-    def test_a_lease_is_renewed(self) -> None:
-        with Fake(granted()) as fake, Client(fake.endpoint) as store:
-            lock = store.lock("job", ttl=0.6).acquire()
-            fake.next()
-            for _ in range(2):
-                renewal = fake.next()
-                self.assertEqual((renewal.path, renewal.json), ("/v1/locks/job/renew", {"token": 7, "ttl_ms": 600}))
-            self.assertTrue(lock.held)
-            lock.release()
-
     def test_a_lock_is_lost_when_the_store_reports_it(self) -> None:
         reported: list[Exception] = []
         called = threading.Event()
@@ -128,10 +104,6 @@ class Losing(unittest.TestCase):
         with Fake(granted(), LOST, NOT_HELD) as fake, Client(fake.endpoint) as store, store.lock("job"):
             pass
 
-    def test_a_rejected_release_reports_a_loss(self) -> None:
-        with Fake(granted(), NOT_HELD) as fake, Client(fake.endpoint) as store:
-            self.assertRaises(LockLost, store.lock("job").acquire().release)
-
     def test_a_transaction_that_only_reads_has_no_fence(self) -> None:
         read = Reply(200, {"id": "~1", "committed": True, "results": [{"key": "a", "version": None, "value": None}]})
         with Fake(granted(), read, ok()) as fake, Client(fake.endpoint) as store, store.lock("job") as lock:
@@ -168,11 +140,3 @@ class Losing(unittest.TestCase):
             self.assertTrue(lock.held)
             self.assertEqual(fake.count(), 1)
             lock.release()
-
-    def test_a_lock_without_a_response_has_an_unknown_outcome(self) -> None:
-        with Fake(LOST) as fake, Client(fake.endpoint, timeout=0.3) as store:
-            self.assertRaises(OutcomeUnknown, store.lock("job").acquire)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -111,14 +111,6 @@ class Operations(unittest.TestCase):
         with Client(*self.endpoints, fence=fence) as late:
             self.assertRaises(LockLost, late.put, "fenced/1", "late")
 
-    def test_changes_are_followed(self) -> None:
-        changes = self.client.follow("followed/", interval=0.05)
-        self.assertEqual(next(changes), {})
-        version = self.client.put("followed/1", "1")
-        self.assertEqual([(item.text, item.version) for item in next(changes).values()], [("1", version)])
-        self.client.delete("followed/1")
-        self.assertEqual(next(changes), {})
-
     @both
     async def test_a_moment_keeps_the_state_until_its_end(self, user: User) -> None:
         client = user.connect(self.endpoints[0], timeout=TEST_TIMEOUT)

@@ -1,18 +1,14 @@
-"""Watches with a real store, also while its members are killed and frozen."""
+"""The types of events, with a real store."""
 
 import contextlib
 import itertools
 import threading
-import time
 import unittest
-from concurrent.futures import ThreadPoolExecutor
 
 from annulus import Client, DeleteEvent, Event, InvalidRequest, LockEvent, LockHolder, ProgressEvent, PutEvent, ResetEvent, Watch
 
-from .processes import MEMBERS, TEST_TIMEOUT, Store, fill, needs_binary
-from .test_watches import in_order, take
-
-COUNTERS = [f"counter/{number}" for number in range(4)]
+from .processes import TEST_TIMEOUT, Store, fill, needs_binary
+from .test_watches import take
 
 
 def changes(watch: Watch, count: int) -> list[Event]:
@@ -70,9 +66,6 @@ class Events(unittest.TestCase):
             reset, *state, progress = take(watch, len(keys) + 2)
         self.assertEqual([reset, progress], [ResetEvent(reset.id, "requested"), ProgressEvent(progress.id)])
         self.assertEqual(sorted((event.key, event.value) for event in puts(state)), [(key, None) for key in keys])
-        with self.client.watch("current/", after=state[10].id) as watch:
-            (again,) = changes(watch, 1)
-        self.assertEqual(again, ResetEvent(again.id, "interrupted"))
 
     def test_a_watch_continues_after_a_listing_and_after_an_event(self) -> None:
         fill(self.client, [f"listed/{number:04}" for number in range(1100)])
@@ -94,46 +87,3 @@ class Events(unittest.TestCase):
     def test_an_invalid_watch_is_rejected(self) -> None:
         self.assertRaises(InvalidRequest, self.client.watch, after="invalid")
         self.assertRaises(InvalidRequest, self.client.watch, key=[str(number) for number in range(65)])
-
-
-@needs_binary
-class Failures(unittest.TestCase):
-    def test_no_change_is_missed_before_the_first_read(self) -> None:
-        with Store() as store, in_order(*store.endpoints) as client, client.watch("a") as watch:
-            store.kill(0)
-            version = client.put("a", "1", timeout=TEST_TIMEOUT)
-            self.assertEqual([event.version for event in puts(changes(watch, 1))], [version])
-
-    def test_each_change_arrives_once_while_members_fail(self) -> None:
-        stop = threading.Event()
-
-        def count(key: str) -> int:
-            total = 0
-            with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
-                while not stop.wait(0.02):
-                    total = client.increment(key)
-                client.put(key, "end")
-            return total
-
-        def read(watch: Watch) -> dict[str, list[str]]:
-            values: dict[str, list[str]] = {key: [] for key in COUNTERS}
-            while not all(each[-1:] == ["end"] for each in values.values()):
-                (event,) = puts(changes(watch, 1))
-                values[event.key].append(event.text)
-            return values
-
-        with Store() as store, ThreadPoolExecutor(MEMBERS + len(COUNTERS)) as pool, contextlib.ExitStack() as resources:
-            clients = [resources.enter_context(in_order(*store.endpoints[first:], *store.endpoints[:first])) for first in range(MEMBERS)]
-            readers = [pool.submit(read, client.watch("counter/", values=True)) for client in clients]
-            writers = {key: pool.submit(count, key) for key in COUNTERS}
-            try:
-                for place in range(MEMBERS):
-                    time.sleep(2)
-                    store.kill(place)
-                time.sleep(2)
-                store.freeze(0, 6)
-            finally:
-                stop.set()
-            expected = {key: [*map(str, range(1, writer.result() + 1)), "end"] for key, writer in writers.items()}
-            for reader in readers:
-                self.assertEqual(reader.result(), expected)

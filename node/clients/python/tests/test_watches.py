@@ -24,12 +24,11 @@ from annulus import (
     ProgressEvent,
     PutEvent,
     ResetEvent,
-    Unavailable,
     Watch,
 )
 from annulus._events import MAX_EVENT_BYTES, Message, Parser
 
-from .fake import HANG, LOST, TEST_TIMEOUT, Fake, Reply, event, events, problem
+from .fake import HANG, TEST_TIMEOUT, Fake, Reply, event, events, problem
 
 START = event("progress", "p0")
 ERROR = event("error", "e", type="https://annulus.dev/problems/no-leader", status=503)
@@ -52,12 +51,6 @@ def take(watch: Watch, count: int) -> list[Event]:
 
 def ids(watch: Watch, count: int) -> list[str]:
     return [each.id for each in take(watch, count)]
-
-
-def in_order(*endpoints: str) -> Client:
-    """Returns a client that begins with the first endpoint."""
-    with mock.patch("random.randrange", return_value=0):
-        return Client(*endpoints)
 
 
 class Parsing(unittest.TestCase):
@@ -130,21 +123,6 @@ class Opening(unittest.TestCase):
                 self.assertRaisesRegex(InvalidRequest, "`after` is invalid", store.watch, after=after)
             self.assertEqual(fake.count(), 0)
 
-    def test_the_call_returns_only_when_the_watch_has_an_id(self) -> None:
-        failures = [LOST, events(b": comment\n\n"), events(START[:-1]), events(ERROR, hang=True)]
-        with Fake(*failures, events(START), events(put(1))) as fake, Client(fake.endpoint) as store:
-            watch = store.watch()
-            self.assertEqual(fake.count(), 5)
-            self.assertEqual(ids(watch, 2), ["p0", "p1"])
-            self.assertEqual([fake.next().headers.get("last-event-id") for _ in range(6)], [None] * 5 + ["p0"])
-
-    def test_the_first_connection_fails_after_the_timeout(self) -> None:
-        for reply in (LOST, HANG, events(hang=True), problem(429, "too-many-watches"), Reply(200, b"a web page")):
-            with Fake(reply) as fake, Client(fake.endpoint) as store:
-                began = time.monotonic()
-                self.assertRaises(Unavailable, store.watch, timeout=0.3)
-                self.assertLess(time.monotonic() - began, 3)
-
     def test_a_listing_has_the_id_of_its_first_page(self) -> None:
         def page(key: str, cursor: str | None, **fields: str) -> Reply:
             return Reply(200, {"items": [{"key": key, "version": 1}], "cursor": cursor, **fields})
@@ -156,23 +134,6 @@ class Opening(unittest.TestCase):
 
 
 class Reconnects(unittest.TestCase):
-    def test_another_member_continues_after_the_last_complete_event(self) -> None:
-        for end, hang in ((put(2)[:-1], False), (put(2)[:20], False), (b"", True), (ERROR, True)):
-            with Fake(events(START, put(1), end, hang=hang)) as first, Fake(events(put(2))) as second:
-                with in_order(first.endpoint, second.endpoint) as store:
-                    self.assertEqual(ids(store.watch(), 3), ["p0", "p1", "p2"])
-                self.assertEqual((first.count(), second.next().headers["last-event-id"]), (1, "p1"))
-
-    def test_an_unknown_event_advances_the_id(self) -> None:
-        with Fake(events(START, event("new", "n")), events(put(1))) as fake, Client(fake.endpoint) as store:
-            self.assertEqual(ids(store.watch(), 2), ["p0", "p1"])
-            self.assertEqual([fake.next().headers.get("last-event-id") for _ in range(2)], [None, "n"])
-
-    def test_temporary_errors_are_retried_beyond_the_timeout(self) -> None:
-        failures = [LOST, problem(429, "too-many-watches"), problem(503, "no-leader"), Reply(502, b"a proxy"), Reply(200, b"a web page")]
-        with Fake(events(START), *failures, events(put(1))) as fake, Client(fake.endpoint, timeout=0.7) as store:
-            self.assertEqual(ids(store.watch(), 2), ["p0", "p1"])
-
     def test_permanent_errors_are_raised_and_close_the_watch(self) -> None:
         for status, name, kind in [
             (400, "invalid-parameter", InvalidRequest),
@@ -202,28 +163,6 @@ class Reconnects(unittest.TestCase):
             with mock.patch.object(watch._closed, "wait") as wait:
                 self.assertEqual(len(take(watch, 5)), 5)
             wait.assert_not_called()
-
-    @mock.patch("annulus._watch.LONGEST_SILENCE", 0.3)
-    def test_a_silent_member_is_left(self) -> None:
-        with Fake(events(START, hang=True), HANG, events(put(1))) as fake, Client(fake.endpoint) as store:
-            began = time.monotonic()
-            self.assertEqual(ids(store.watch(), 2), ["p0", "p1"])
-            self.assertLess(time.monotonic() - began, 3)
-
-    @mock.patch("annulus._watch.LONGEST_SILENCE", 0.5)
-    def test_the_time_between_two_reads_is_not_silence(self) -> None:
-        def parts() -> Iterator[bytes]:
-            yield START
-            has_worked.wait(TEST_TIMEOUT)
-            yield put(1)
-
-        has_worked = threading.Event()
-        with Fake(Reply(200, parts=parts())) as fake, Client(fake.endpoint) as store:
-            watch = store.watch()
-            next(watch)
-            time.sleep(0.7)
-            has_worked.set()
-            self.assertEqual((ids(watch, 1), fake.count()), (["p1"], 1))
 
 
 class Closing(unittest.TestCase):

@@ -66,7 +66,11 @@ func reply(r *request, result any, err error) map[string]any {
 	if err == nil {
 		return map[string]any{"n": r.N, "ok": result}
 	}
-	return map[string]any{"n": r.N, "error": errorName(r, err), "text": err.Error()}
+	problem := ""
+	if failed, isKnown := errors.AsType[*annulus.Error](err); isKnown {
+		problem = failed.Problem
+	}
+	return map[string]any{"n": r.N, "error": errorName(r, err), "text": err.Error(), "problem": problem}
 }
 
 func errorName(r *request, err error) string {

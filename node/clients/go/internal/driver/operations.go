@@ -25,6 +25,7 @@ var operations = map[string]func(*driver, context.Context, *request) (any, error
 	"scan":      (*driver).scan,
 	"put":       (*driver).put,
 	"delete":    (*driver).delete,
+	"touch":     (*driver).touch,
 	"batch":     (*driver).batch,
 	"increment": (*driver).increment,
 	"txn":       (*driver).transaction,
@@ -62,10 +63,21 @@ func (d *driver) cancel(_ context.Context, r *request) (any, error) {
 	return nil, nil
 }
 
+func newClient(r *request) (*annulus.Client, error) {
+	credentials := annulus.Credentials{CA: r.CA, TokenFile: r.TokenFile, Cert: r.Cert, CertKey: r.CertKey}
+	if credentials == (annulus.Credentials{}) {
+		return annulus.New(r.Endpoints...)
+	}
+	return annulus.NewWithCredentials(credentials, r.Endpoints...)
+}
+
 func (d *driver) connect(_ context.Context, r *request) (any, error) {
-	client, err := annulus.NewWithCredentials(annulus.Credentials{CA: r.CA, TokenFile: r.TokenFile}, r.Endpoints...)
+	client, err := newClient(r)
 	if err != nil {
 		return nil, err
+	}
+	if r.Discover != nil && !*r.Discover {
+		client = client.WithoutDiscovery()
 	}
 	if r.Timeout != nil {
 		client = client.WithTimeout(r.Timeout.duration())
@@ -119,6 +131,10 @@ func (d *driver) put(ctx context.Context, r *request) (any, error) {
 
 func (d *driver) delete(ctx context.Context, r *request) (any, error) {
 	return d.clients.get(r.Client).Delete(ctx, r.Key)
+}
+
+func (d *driver) touch(ctx context.Context, r *request) (any, error) {
+	return d.clients.get(r.Client).Touch(ctx, r.Key, r.TTL.duration())
 }
 
 func (d *driver) increment(ctx context.Context, r *request) (any, error) {

@@ -18,8 +18,11 @@ type request struct {
 
 	Endpoints []string      `json:"endpoints"`
 	Timeout   *milliseconds `json:"timeout_ms"`
+	Discover  *bool         `json:"discover"`
 	CA        string        `json:"ca"`
 	TokenFile string        `json:"token_file"`
+	Cert      string        `json:"cert"`
+	CertKey   string        `json:"cert_key"`
 
 	Key       string        `json:"key"`
 	Value     string        `json:"value"`
