@@ -73,9 +73,9 @@ class Reconnects(FakeScenarios):
             self.assertEqual(script.headers("last-event-id"), [None, "1"])
             self.assertIsNot(script.requests[0].server, script.requests[1].server)
 
-        ends = [[], [b""], [put("2")[:-1], b""], [put("2")[:20]]]
+        ends = [stream(put("1")), stream(put("1"), b""), stream(put("1") + put("2")[:-1], b""), stream(put("1") + put("2")[:20])]
         errors = [error("1"), error("1", problem(401, "unauthenticated"))]
-        check_each(check, [*(stream(put("1"), *end) for end in ends), *(stream(put("1"), end, hangs=True) for end in errors)])
+        check_each(check, [*ends, *(stream(put("1"), end, hangs=True) for end in errors)])
 
     @fake_scenario
     def test_a_watch_continues_after_the_id_of_any_block(self, user: FakeUser) -> None:
@@ -85,7 +85,9 @@ class Reconnects(FakeScenarios):
         self.assertEqual(ids(client.watch(""), 3), ["start", long, "1"])
         self.assertEqual(script.headers("last-event-id"), [None, "unknown", "plain", long])
 
-        client, script = user.serve(stream(START, error(long)), stream(b"event: error\ndata: {}\n\n"), stream(put("1"), hangs=True))
+        client, script = user.serve(
+            *(stream(block, hangs=True) for block in (START + error(long), b"event: error\ndata: {}\n\n", put("1")))
+        )
         self.assertEqual(ids(client.watch(""), 2), ["start", "1"])
         # Python ignores the id of an error.
         expected = "start" if user.client in ("python", "asyncio") else long
@@ -101,7 +103,7 @@ class Reconnects(FakeScenarios):
     @fake_scenario
     def test_temporary_errors_are_retried_beyond_the_timeout(self, user: FakeUser) -> None:
         def check(failures: list[Reply]) -> None:
-            client, script = user.serve(stream(START), *failures, stream(put("1"), hangs=True), timeout_ms=SHORT_TIMEOUT_MS)
+            client, script = user.serve(stream(START, b""), *failures, stream(put("1"), hangs=True), timeout_ms=SHORT_TIMEOUT_MS)
             start = time.monotonic()
             self.assertEqual(ids(client.watch(""), 2), ["start", "1"])
             self.assertGreaterEqual(time.monotonic() - start, 4)
