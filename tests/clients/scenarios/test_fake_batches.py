@@ -7,7 +7,7 @@ from typing import Any
 
 from drivers import WITHOUT_RUST
 from fake_members import HANG, LOST, NO_LEADER, Reply, Request, key_in, lines, ok, problem
-from fake_scenario import SHORT_TIMEOUT_MS, FakeScenarios, FakeUser, fake_scenario
+from fake_scenario import FakeScenarios, FakeUser, fake_scenario
 from waiting import PATIENCE_SECONDS, PROMPT_SECONDS, throughout, until
 
 NO_BATCHES = problem(404, "unknown-path")
@@ -118,7 +118,7 @@ class FakeBatches(FakeScenarios):
 
     @fake_scenario
     def test_a_silent_store_costs_one_timeout(self, user: FakeUser) -> None:
-        (client, _), start = user.serve(HANG, timeout_ms=SHORT_TIMEOUT_MS), time.monotonic()
+        (client, _), start = user.serve(HANG, timeout_ms=int(PROMPT_SECONDS * 1000)), time.monotonic()
         results = client.call("batch", items=puts(map(str, range(3000))))
-        self.assertLess(time.monotonic() - start, 1.95 * SHORT_TIMEOUT_MS / 1000)
+        self.assertLess(time.monotonic() - start, 1.9 * PROMPT_SECONDS)
         self.assertEqual((results[0], results[-1]), ({"error": "outcome-unknown"}, {"error": "unavailable"}))
