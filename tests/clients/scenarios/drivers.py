@@ -46,7 +46,7 @@ COMMANDS: dict[str, Callable[[], list[str]]] = {
     "javascript": lambda: ["node", "--expose-gc", str(LIBRARIES / "javascript/tests/driver.js")],
     "rust": lambda: [str(store_program().parent / "examples/driver")],
 }
-# The Rust library has its own tests against fake members, and its driver has no client certificates.
+# The Rust library has its own tests against fake members and under load, and its driver has no client certificates.
 WITHOUT_RUST = frozenset(COMMANDS) - {"rust"}
 
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 
+from drivers import WITHOUT_RUST
 from handles import Client, Lock, Watch
 from local_store import Member
 from scenario import Scenarios, User, scenario
@@ -94,6 +95,8 @@ def read_values(watch: Watch) -> list[int]:
 
 
 class MixedLoad(Scenarios):
+    clients = WITHOUT_RUST
+
     @scenario
     def test_results_are_exact_while_members_fail(self, user: User) -> None:
         first, second, third = self.store.members
