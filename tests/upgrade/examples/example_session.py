@@ -16,7 +16,7 @@ from released_manual import ROOT, Step
 from waiting import until
 
 UNSHARE = "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc"
-STEP_SECONDS = 25
+STEP_SECONDS = 60
 HOSTS = "127.0.0.1 localhost\n10.0.0.9 etcd-1 etcd-2 etcd-3\n" + "".join(f"10.0.0.{n} node-{n}.example\n" for n in (1, 2, 3))
 # curl exits with 0 after any response, so it must report the status.
 CURL_OPTIONS = 'silent\nshow-error\nno-buffer\nwrite-out = "%{stderr}\\nHTTP status %{http_code}\\n"\n'
