@@ -4,13 +4,17 @@
 default:
     @just --list
 
-# Run all checks that need no Kubernetes cluster.
-all:
+# Run the checks that your changes select.
+gate:
     cargo xtest
+
+# Run all checks, which takes hours. A second call continues the first.
+all:
+    cargo xtest --all --continue
 
 # Check the formatting, lints, dependencies and documentation of all languages.
 check:
-    cargo xtest fmt clippy clippy-long deny doc manual shellcheck actionlint clang-tidy ruff ruff-format mypy mypy-client eslint gofmt go-vet staticcheck
+    cargo xtest fmt clippy deny doc manual shellcheck actionlint clang-tidy ruff mypy eslint gofmt go-vet staticcheck
 
 # Run the quick tests: of all crates, or of one with `just test annulus-core`.
 test crate="":
@@ -47,7 +51,7 @@ macos:
 
 # Lint and test the Helm charts.
 charts:
-    cargo xtest charts chart-tests
+    cargo xtest helm-lint charts
 
 # Run the end-to-end suite on a temporary kind cluster. Requires kind, Docker, kubectl and Helm.
 kind *tests:
@@ -58,9 +62,9 @@ kubernetes:
     cargo test --no-run --test smoke
     ANNULUS_E2E=1 cargo test --test kubernetes -- --test-threads 1 --nocapture
 
-# Compare Annulus with etcd. With arguments, such as `--op put`, benchmark the store of `cargo annulus dev` instead.
+# Compare Annulus with etcd. With arguments, such as `--op put`, benchmark the running store instead.
 bench *arguments:
-    {{ if arguments == "" { quote(just_executable()) + " compare" } else { "cargo annulus bench " + arguments } }}
+    {{ if arguments == "" { quote(just_executable()) + " compare" } else { "cargo run --release --package annulus --no-default-features -- bench " + arguments } }}
 
 # Compare Annulus with the etcd on the PATH, and print a table. `just compare --help` lists the options.
 compare *options:

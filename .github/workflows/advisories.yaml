@@ -10,12 +10,12 @@ permissions:
   contents: read
 jobs:
   advisories:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
     - uses: actions/checkout@v7
       with:
         persist-credentials: false
     - uses: ./.github/actions/tools
-    - run: cargo install --locked --debug cargo-deny --version '^0.20'
-    - run: cargo deny check advisories
+    - run: micromamba create --yes --name deny --channel conda-forge 'cargo-deny>=0.19'
+    - run: micromamba run --name deny cargo deny check advisories

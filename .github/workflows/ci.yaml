@@ -1,21 +1,21 @@
-name: CI
+name: Gate
 on:
   push:
     branches: [main]
   pull_request:
-  workflow_call:
 permissions:
   contents: read
 jobs:
-  checks:
-    runs-on: ubuntu-latest
-    timeout-minutes: 180
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
     - uses: actions/checkout@v7
       with:
-        # The tests build earlier releases from the history.
+        # The checks compare with earlier commits.
         fetch-depth: 0
         persist-credentials: false
-    - uses: ./.github/actions/tools
-    # The tests create namespaces, mounts and control groups.
-    - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+    - uses: ./.github/actions/checks
+      with:
+        arguments: --since ${{ github.event.pull_request.base.sha || github.event.before }}
+        save: ${{ github.event_name == 'push' }}

@@ -21,7 +21,7 @@ CHECKSUMS = "SHA256SUMS"
 TOOLS = {
     "cargo": "install Rust",
     "git": "apt install git",
-    "helm": "go install helm.sh/helm/v3/cmd/helm@v3.22.0",
+    "helm": "install Helm 4",
     "mdbook": "cargo install --locked mdbook",
     "dpkg-deb": "apt install dpkg",
     "npm": "install Node.js",

@@ -7,8 +7,8 @@
 //! Rules that involve several fields are written in CEL, so that the API server rejects invalid resources. The operator
 //! checks them again, because the installed schema may be outdated.
 //!
-//! Without the default feature `kubernetes`, the crate has only the names and plain types. Programs that read a
-//! StorageCluster from a file can then build without k8s-openapi and kube.
+//! Without the feature `kubernetes`, these sources are the crate `annulus-crds-plain`, which has only the names and plain types.
+//! Programs that read a StorageCluster from a file use it, and build without k8s-openapi and kube.
 
 pub mod auto_grow;
 pub mod backup;

@@ -1,17 +1,12 @@
-//! Updates a store from an older release, and back, under load.
-//!
-//! `ANNULUS_LAST_BIN` is the `annulus` binary of the last release, and `ANNULUS_EARLIER_BIN` that of a release without
-//! keyspaces. `cargo xtest releases` builds both, and sets the variables.
+//! Updates a store from the last release, and back, under load.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
-use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
-use annulus_harness::{ChildGuard, Credentials, Etcd, Events, Http, Load, Shell, Store, annulus, print_note, until};
-use http::Method;
+use annulus_harness::{Credentials, Etcd, Events, Http, Load, Shell, Store, annulus, print_note, until};
 use serde_json::json;
 
 /// Bytes before the map in a member's copy: magic and checksum (`docs/storage.md`).
@@ -53,22 +48,18 @@ async fn settled_format(store: &Store) -> Vec<u8> {
     .await
 }
 
-fn released_binary(variable: &str) -> PathBuf {
-    std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run `cargo xtest releases`")).into()
-}
-
-#[tokio::test]
-async fn a_store_of_the_last_release_is_upgraded_and_reverted() {
-    upgrade_and_revert(released_binary("ANNULUS_LAST_BIN")).await;
-}
-
-#[tokio::test]
-async fn a_store_of_an_earlier_release_is_upgraded_and_reverted() {
-    upgrade_and_revert(released_binary("ANNULUS_EARLIER_BIN")).await;
+/// Builds the `annulus` binary of the last release, unless it exists.
+fn released_binary() -> PathBuf {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/upgrade/released");
+    let output = Command::new(script).arg("build").stderr(Stdio::inherit()).output().expect("the script starts");
+    assert!(output.status.success(), "the last release can't be built");
+    Path::new(String::from_utf8(output.stdout).expect("the path is text").trim_end()).join("annulus")
 }
 
 /// An upgrade can be reverted until the format level rises.
-async fn upgrade_and_revert(older: PathBuf) {
+#[tokio::test]
+async fn a_store_of_the_last_release_is_upgraded_and_reverted() {
+    let older = released_binary();
     let mut store = Store::of_release(&older, 3).await;
     store.until_balanced(&[0, 1, 2]).await;
     let format = settled_format(&store).await;
@@ -98,9 +89,6 @@ async fn upgrade_and_revert(older: PathBuf) {
     assert_eq!(http.put(&address, "watched", "1").await.expect("a response").status, 201);
 
     shell(&store).run("access token create alice", 0);
-    if older_level < KEYSPACE_LEVEL {
-        assert_keyspaces_wait(&store).await;
-    }
     restart(&mut store, &load, 0, None).await;
     store.until_format_level(SUPPORTED).await;
     load.until_progress(100).await;
@@ -126,20 +114,6 @@ fn shell(store: &Store) -> Shell<'_> {
     let shell = Shell { endpoint: store.addresses(&[1]).remove(0), folder, credentials: Credentials::default() };
     shell.write("shop.yaml", "spec: {subjects: [{user: alice}], allow: [{keyspace: shop, can: [read]}]}");
     shell
-}
-
-/// Checks the errors while the first member still runs a release without keyspaces.
-async fn assert_keyspaces_wait(store: &Store) {
-    let (shell, expected) = (shell(store), "all members run a release");
-    let error = Etcd::at(&shell.endpoint).put("a", "1").await.expect_err("the upgrade is not finished");
-    assert!(error.contains(expected), "{error}");
-    shell.check("keyspaces create shop", 1, expected);
-    let policy = store.admin_request(1, Method::GET, "/admin/v1/policy?keyspace_rules=true", None, String::new());
-    let mut policy = policy.await.json();
-    assert!(policy["keyspace_rules"].is_null(), "an older member would reject {policy}");
-    policy["keyspace_rules"] = json!({"shop": {"subjects": [{"user": "alice"}], "keyspace": "shop", "can": ["read"]}});
-    let response = store.admin_request(1, Method::PUT, "/admin/v1/policy", None, policy.to_string()).await;
-    assert!(response.status == 409 && response.text().contains(expected), "{}", response.text());
 }
 
 /// Checks that keyspaces work, and that the older command line keeps their rules when it changes the policy.
@@ -190,62 +164,4 @@ async fn assert_rejected(store: &mut Store, load: &Load, older: &Path) {
     store.start(joining);
     store.until_settled(epoch).await;
     store.until_ready(joining).await;
-}
-
-#[tokio::test]
-async fn the_older_command_makes_backups_until_the_store_has_a_keyspace() {
-    let older = released_binary("ANNULUS_EARLIER_BIN");
-    let (current, folder) = (PathBuf::from(annulus().get_program()), tempfile::tempdir().unwrap());
-    let store = Store::of_release(&current, 3).await;
-    let address = store.addresses(&[0]).remove(0);
-    let backup = |program: &Path, arguments: &str, succeeds: bool, expected: &str| {
-        let mut command = Command::new(program);
-        command.env_clear().env("ANNULUS_ENDPOINT", &address).current_dir(folder.path());
-        let output = command.arg("backup").args(arguments.split(' ')).output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.success() == succeeds && text.contains(expected), "{arguments}: {text}");
-    };
-    store.until_format_level(SUPPORTED).await;
-    backup(&current, "create backups --name first", true, "0 keys");
-    backup(&older, "create backups --name second", true, "0 keys");
-    backup(&older, "verify backups", true, "no damage");
-    Etcd::at(&address).until_served("kv/put", serde_json::json!({"key": Etcd::encode("key")})).await;
-    backup(&older, "create backups --name third", false, "would omit");
-    backup(&older, "create archive --continuous", false, "would omit");
-    backup(&current, "create backups --name third", true, "including those of 1 keyspace");
-    backup(&older, "restore backups", false, "use a newer release");
-}
-
-#[tokio::test]
-async fn an_archive_reports_its_backup_to_older_members_and_its_points_to_newer_ones() {
-    let mut store = Store::of_release(&released_binary("ANNULUS_LAST_BIN"), 3).await;
-    settled_format(&store).await;
-
-    let reported = async |store: &Store, index, field: &str| {
-        let address = store.addresses(&[index]).remove(0);
-        let read = async || Http::default().get(&address, "/v1/overview").await.ok()?.json().get(field).cloned();
-        until(field, WAIT_LIMIT, read).await
-    };
-    let archiver = ChildGuard(shell(&store).start("backup create archive --continuous --interval 200ms"));
-    let backup = reported(&store, 0, "last_backup").await;
-    assert!(backup["id"].as_str().unwrap().starts_with("continuous-"), "{backup}");
-    drop(archiver);
-
-    // The newer member passes the reports to the older ones.
-    assert!(store.end(1).await.success());
-    store.set_program(1, None);
-    store.start(1);
-    store.until_ready(1).await;
-    assert_eq!(reported(&store, 1, "last_backup").await, backup);
-    let client = annulus_client::Client::builder(store.addresses(&[1])).build().unwrap();
-    let admin = client.admin().await.unwrap().preferring(&store.spec(1).admin_address);
-    let later_ms = backup["finished_ms"].as_u64().unwrap() + 1;
-    admin.report_archive("later", later_ms, later_ms).await.unwrap();
-    assert!(store.end(1).await.success());
-    until("an older member has the backup", WAIT_LIMIT, async || {
-        (reported(&store, 0, "last_backup").await["id"] == "later").then_some(())
-    })
-    .await;
-    store.start(1);
-    assert_eq!(reported(&store, 1, "last_point").await["time_ms"], later_ms);
 }

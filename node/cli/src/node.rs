@@ -37,7 +37,7 @@ pub(crate) fn run(arguments: args::Node) -> Result<(), Failure> {
     if arguments.exit_with_stdin {
         end_with_stdin();
     }
-    annulus_node::node::run(config, shutdown.requested()).map_err(|error| {
+    annulus_node::node::run(config, Box::pin(shutdown.requested())).map_err(|error| {
         tracing::error!(error = error_chain(&error), "the member did not start");
         Failure::Refused(error_chain(&error))
     })

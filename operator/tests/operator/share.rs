@@ -17,6 +17,6 @@ pub fn includes(case: u64, step: u64) -> bool {
 
 #[test]
 fn xtest_selects_every_exhaustive_test() {
-    let steps = include_str!("../../../tests/tools/check/src/steps.rs");
+    let steps = include_str!("../../../tests/tools/check/src/steps/long.rs");
     assert!(steps.contains(&NAMES.join(" ")));
 }

@@ -1,4 +1,4 @@
-module annulus.dev/tests/clients/etcd
+module annulus.dev/tests/etcd
 
 go 1.27.0
 
@@ -10,7 +10,7 @@ tool (
 
 require (
 	annulus.dev/client v0.0.0
-	annulus.dev/tests/clients/etcd/servers v0.0.0
+	annulus.dev/tests/etcd/servers v0.0.0
 	github.com/gogo/protobuf v1.3.2
 	github.com/gorilla/websocket v1.5.4-0.20240701034025-d67f41855da4
 	go.etcd.io/etcd/api/v3 v3.6.18
@@ -94,4 +94,4 @@ require (
 
 replace annulus.dev/client => ../../../node/clients/go
 
-replace annulus.dev/tests/clients/etcd/servers => ./servers
+replace annulus.dev/tests/etcd/servers => ./servers

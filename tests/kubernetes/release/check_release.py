@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Uses the files of a release as a new user would, without Rust. It needs root, and changes nothing on this machine.
 
-    tests/kubernetes/release/check_release.py FOLDER      check the result of charts/release/release.py
-    cargo xtest release                        pack the programs of the test build, and check those files
+    check_release.py FOLDER    check the result of charts/release/release.py
+    cargo xtest release        build a release for this machine's architecture, and check it
+    cargo xtest packages       pack the programs of the test build, and check those files
 
 The tests run in their own namespaces, so that they can use the default ports and install the Debian package.
 """
@@ -27,12 +28,17 @@ def main() -> int:
     """Only a real release has static binaries and their symbols."""
     if len(sys.argv) == 2 and Path(sys.argv[1]).is_dir():
         return check(Path(sys.argv[1]).resolve(), "test_packages", "test_static_binaries")
-    if len(sys.argv) != 1 or "ANNULUS_BIN" not in os.environ:
+    if sys.argv[1:] == ["--static"]:
+        architecture = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+        options, module = ["--arch", architecture], "test_static_binaries"
+    elif len(sys.argv) == 1 and "ANNULUS_BIN" in os.environ:
+        options = ["--programs", str(Path(os.environ["ANNULUS_BIN"]).parent), "--repository", "Example/annulus"]
+        module = "test_publication"
+    else:
         sys.exit(__doc__)
     with tempfile.TemporaryDirectory() as folder:
-        options = ["--programs", str(Path(os.environ["ANNULUS_BIN"]).parent), "--repository", "Example/annulus"]
         subprocess.run([sys.executable, "-B", HERE / "../../../charts/release/release.py", folder, *options], check=True)
-        return check(Path(folder), "test_packages", "test_publication")
+        return check(Path(folder), "test_packages", module)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the instructions of each operation. Fails if one needs over 3 % more than instructions.txt records.
 
-ANNULUS_REWRITE=1 records the current counts. docs/testing.md#instructions describes the method.
+ANNULUS_REWRITE=1 records the current counts. tests/README.md describes the method.
 """
 
 import argparse
@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[3]
 RECORD = Path(__file__).with_name("instructions.txt")
 TOLERANCE = 0.03
 CORE_LOADS = ("get", "put", "idempotent-put", "lock-and-unlock", "transaction")
-# The libraries are those of the README's build. The counts need the symbols of both programs.
+# The counts need the symbols of both programs.
 BUILDS = {
     "annulus": ["rustc", "--package=annulus", "--bin=annulus", "--", "-Cstrip=none"],
     "annulus-work": ["build", "--package=annulus", "--package=annulus-simulator", "--bin=annulus-work"],

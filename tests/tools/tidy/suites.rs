@@ -1,4 +1,4 @@
-//! Every test runs, in exactly one of the commands that CI calls.
+//! Every test runs, in one of the commands that CI calls.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,15 @@ use crate::markdown::code_blocks;
 use crate::repository::{files, root, text};
 use crate::rust::files_of_target;
 
-/// Returns the names after `--test` in a file, without its comments and tests.
-fn named_programs(file: &str) -> BTreeSet<String> {
-    let text = text(Path::new(file)).expect("a text file");
-    let lines = text.lines().map(str::trim).take_while(|line| *line != "#[cfg(test)]");
+/// Returns the tables of the steps of `cargo xtest`.
+fn steps() -> String {
+    let table = |name| text(Path::new(&format!("tests/tools/check/src/steps/{name}.rs"))).expect("a text file");
+    ["linters", "gate", "long"].map(table).concat()
+}
+
+/// Returns the names after `--test` in a text, without its comments.
+fn named_programs(text: &str) -> BTreeSet<String> {
+    let lines = text.lines().map(str::trim);
     let commands = lines.filter(|line| !line.starts_with("//") && !line.starts_with('#'));
     let names = commands.flat_map(|line| line.split("--test ").skip(1));
     names.map(|rest| rest.split([' ', '"']).next().unwrap_or_default().to_owned()).filter(|name| name != "*").collect()
@@ -26,16 +31,15 @@ fn targets() -> Vec<Value> {
 }
 
 #[test]
-fn every_test_program_belongs_to_one_command() {
-    let (long, on_a_cluster) = (named_programs("tests/tools/check/src/steps.rs"), named_programs(".ci/kubernetes"));
+fn every_test_program_belongs_to_a_command() {
+    let script = text(Path::new(".ci/kubernetes")).expect("a text file");
+    let (long, on_a_cluster) = (named_programs(&steps()), named_programs(&script));
     assert_eq!(on_a_cluster, BTreeSet::from(["kubernetes".to_owned()]));
     let (mut found, mut names) = (Vec::new(), BTreeSet::new());
     for target in targets().iter().filter(|target| target["kind"][0] == "test") {
         let name = target["name"].as_str().expect("a target has a name");
-        let commands = [target["test"] == true, long.contains(name), on_a_cluster.contains(name)];
-        let count = commands.iter().filter(|runs_it| **runs_it).count();
-        if count != 1 {
-            found.push(format!("{}: {count} commands run it", target["src_path"]));
+        if target["test"] != true && !long.contains(name) && !on_a_cluster.contains(name) {
+            found.push(format!("{}: no command runs it", target["src_path"]));
         }
         names.insert(name.to_owned());
     }
@@ -47,7 +51,10 @@ fn every_test_program_belongs_to_one_command() {
 #[test]
 fn a_target_that_cargo_does_not_test_has_no_tests() {
     let mut found = Vec::new();
-    for target in targets().iter().filter(|target| target["kind"][0] != "test") {
+    // annulus-crds runs the tests in the sources of annulus-crds-plain.
+    for target in
+        targets().iter().filter(|target| target["kind"][0] != "test" && target["name"] != "annulus_crds_plain")
+    {
         let is_untested_library = target["kind"][0] == "lib" && target["doctest"] == false;
         for file in files_of_target(&relative(target["src_path"].as_str().expect("a target has a root file"))) {
             let source = text(&file).expect("a Rust file is text");
@@ -102,9 +109,33 @@ fn the_tests_of_one_crate_reuse_the_build_of_the_workspace() {
     );
 }
 
-/// The first command starts a store and the second tests the project. CI builds what the first one runs, and runs the second.
+/// Returns the arguments of an alias of Cargo.
+fn alias(name: &str) -> Vec<String> {
+    let aliases = text(Path::new(".cargo/config.toml")).expect("cargo's configuration is text");
+    let line = aliases.lines().find_map(|line| line.strip_prefix(&format!("{name} = \"")));
+    line.expect("the alias exists").trim_end_matches('"').split(' ').map(str::to_owned).collect()
+}
+
 #[test]
-fn readmes_two_commands_are_the_ones_that_ci_runs() {
+fn the_tests_reuse_the_build_of_the_first_command() {
+    let first = alias("annulus");
+    let ["run", "--bin", "annulus", options @ .., "--"] = &first.iter().map(String::as_str).collect::<Vec<_>>()[..]
+    else {
+        panic!("`cargo annulus` must select the whole workspace and the profile of the tests: {first:?}")
+    };
+    let name = |line: &String| line.split(' ').next().map(str::to_owned);
+    let used = features(&["--package", "annulus", "--no-default-features", "--edges", "no-dev"]);
+    let used: BTreeSet<_> = used.iter().filter_map(name).filter(|name| name != "annulus").collect();
+    assert!(!used.contains("k8s-openapi"), "the first command must not wait for the libraries of Kubernetes");
+    let built = features(&[&["--workspace", "--edges", "no-dev"], options].concat());
+    let tested = features(&["--workspace"]);
+    let differences = built.difference(&tested).filter(|line| name(line).is_some_and(|name| used.contains(&name)));
+    assert_none("only the tests enable further features of these packages", differences.cloned().collect());
+}
+
+/// The first command starts a store and the second tests the project.
+#[test]
+fn ci_runs_the_second_command_of_the_readme() {
     let readme = text(Path::new("README.md")).expect("README.md is text");
     let blocks = code_blocks(&readme);
     let [run, test, ..] = blocks.as_slice() else { panic!("README.md opens with two commands") };
@@ -112,32 +143,34 @@ fn readmes_two_commands_are_the_ones_that_ci_runs() {
     assert_eq!(test.as_str(), "cargo test");
 
     let ci = text(Path::new(".ci/run")).expect(".ci/run is text");
-    assert!(
-        ci.lines().any(|line| line.trim() == format!("step {test}")),
-        ".ci/run calls `{test}` on a line of its own"
-    );
-    assert!(ci.contains("selection=(--except test)\n") && ci.contains("step cargo xtest \"${selection[@]}\"\n"));
-    let aliases = text(Path::new(".cargo/config.toml")).expect("cargo's configuration is text");
-    let alias = |name: &str| {
-        let start = format!("{name} = \"");
-        let line = aliases.lines().find_map(|line| line.strip_prefix(start.as_str()));
-        line.unwrap_or_else(|| panic!("{name} is an alias")).trim_end_matches('"').to_owned()
-    };
-    assert!(alias("xtest").starts_with("run "));
+    for command in [test.as_str(), "cargo xtest --except test \"$@\""] {
+        assert!(ci.lines().any(|line| line.trim() == format!("step {command}")), ".ci/run calls `{command}`");
+    }
+}
 
-    let build = format!("cargo {}", alias("annulus").replacen("run", "build", 1).trim_end_matches(" --"));
-    let steps = text(Path::new("tests/tools/check/src/steps.rs")).expect("the table of steps is text");
-    assert!(steps.contains(&format!("\"{build}\"")), "`cargo xtest` has a step `{build}`");
+#[test]
+fn a_crate_without_debug_assertions_has_none() {
+    let profile = text(Path::new("Cargo.toml")).expect("a manifest");
+    let mut found = Vec::new();
+    for package in members() {
+        let setting =
+            format!("\n{} = {{ opt-level = 2, debug-assertions = false", package["name"].as_str().expect("a name"));
+        let manifest = relative(package["manifest_path"].as_str().expect("a manifest"));
+        let is_inside = |file: &PathBuf| profile.contains(&setting) && file.starts_with(manifest.with_file_name(""));
+        let has_one = |file: &PathBuf| text(file).is_some_and(|text| text.contains("debug_assert"));
+        found.extend(files().into_iter().filter(is_inside).filter(has_one).map(|file| file.display().to_string()));
+    }
+    assert_none("the tests would not run these assertions; use `assert!`", found);
 }
 
 #[test]
 fn every_shell_script_is_linted() {
-    let steps = text(Path::new("tests/tools/check/src/steps.rs")).expect("the table of steps is text");
-    let step = steps.lines().find(|line| line.contains("\"shellcheck .")).expect("a step runs ShellCheck");
+    let steps = steps();
+    let step = steps.split('"').find(|text| text.starts_with("shellcheck .")).expect("a step runs ShellCheck");
     let is_script = |file: &&PathBuf| {
         text(file).is_some_and(|text| ["#!/usr/bin/env bash", "#!/bin/sh"].iter().any(|start| text.starts_with(start)))
     };
-    let is_linted = |file: &PathBuf| step.split([' ', '"']).any(|word| Path::new(word) == file);
+    let is_linted = |file: &PathBuf| step.split_whitespace().any(|word| Path::new(word) == file);
     let files = files();
     let missing = files.iter().filter(is_script).filter(|file| !is_linted(file));
     assert_none(

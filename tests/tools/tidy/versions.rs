@@ -56,8 +56,12 @@ fn the_manual_names_the_files_of_this_version() {
 #[test]
 fn crates_have_the_version_but_the_client_keeps_its_own() {
     for package in members() {
-        // The client's manifest has the reason.
-        let expected = if package["name"] == "annulus-client" { "0.1.0" } else { VERSION };
+        // The manifests have the reasons.
+        let expected = match package["name"].as_str() {
+            Some("annulus-client") => "0.1.0",
+            Some("protobuf-build") => "0.14.1",
+            _ => VERSION,
+        };
         assert_eq!(package["version"], expected, "{}", package["name"]);
     }
 }

@@ -18,9 +18,7 @@ fn the_number_of_discouraged_phrases_only_decreases() {
     let patterns: Vec<&str> = table_rows(&style).flat_map(|row| code_spans(row[0])).collect();
     assert!(patterns.len() >= 24, "patterns are missing from the table in STYLE.md");
     let mut found = Vec::new();
-    for file in files().iter().filter(|file| {
-        !["STYLE.md", "LICENSE", "tests/upgrade/released_api"].iter().any(|path| file.starts_with(path))
-    }) {
+    for file in files().iter().filter(|file| !["STYLE.md", "LICENSE"].iter().any(|path| file.starts_with(path))) {
         let matches = find_phrases(&text(file).unwrap_or_default(), &patterns);
         found.extend(matches.iter().map(|(line, pattern)| format!("{}:{line}: {pattern}", file.display())));
     }

@@ -1,4 +1,4 @@
-//! `cargo crate` must reuse the build of `cargo test`. Tidy compares the features, but a setting of the profile can
+//! `cargo crate` and `cargo annulus` must reuse the build of `cargo test`. Tidy compares the features, but a setting of the profile can
 //! also cause a second build: with `lto = "off"`, the dependencies of macros differ between selections of packages.
 
 use std::env;
@@ -21,7 +21,7 @@ fn cargo(arguments: &[&str]) -> (String, String) {
 }
 
 #[test]
-fn cargo_crate_compiles_nothing_after_cargo_test() {
+fn no_library_is_compiled_again_after_cargo_test() {
     cargo(&["test", "--no-run"]);
     let (tree, _) = cargo(&["tree", "--workspace", "--depth", "0", "--prefix", "none"]);
     let packages: Vec<&str> = tree.lines().filter_map(|line| line.split_whitespace().next()).collect();
@@ -30,6 +30,9 @@ fn cargo_crate_compiles_nothing_after_cargo_test() {
         let (_, log) = cargo(&["crate", package, "--no-run"]);
         assert!(!log.contains("Compiling "), "`cargo crate {package}` compiles packages again:\n{log}");
     }
+    // Only the command line has other features in the README's first command.
+    let (_, log) = cargo(&["annulus", "--version"]);
+    assert!(log.lines().all(|line| !line.contains("Compiling ") || line.contains(" annulus v")), "{log}");
     // A filter changes which targets Cargo selects.
     let (_, log) = cargo(&["crate", "annulus-api", "word", "--no-run"]);
     assert!(log.contains("annulus_api") && !log.contains("unify"), "only the named crate is built:\n{log}");

@@ -2,11 +2,12 @@
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use annulus_client::BytesAsText;
 use anstyle::{AnsiColor, Style};
 use clap::{Args, ValueEnum};
+use jiff::Timestamp;
 use serde_json::{Map, Value};
 
 /// Values of `--output` and `--log-format`.
@@ -97,9 +98,7 @@ pub fn span(span: Duration) -> String {
 
 /// Seconds since 1970 as a time in RFC 3339.
 pub fn date(time_s: i64) -> String {
-    const END_OF_9999_S: i64 = 253_402_300_799;
-    let since = Duration::from_secs(time_s.clamp(0, END_OF_9999_S).cast_unsigned());
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + since).to_string()
+    format!("{:.0}", Timestamp::from_second(time_s.max(0)).unwrap_or(Timestamp::MAX))
 }
 
 /// A path that can be pasted into a shell.

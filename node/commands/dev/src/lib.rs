@@ -56,6 +56,7 @@ use tls::Tls;
 /// The first member's client port in a new store.
 const CLIENT_PORT: u16 = 7070;
 const OPEN_NOTE: &str = "The store is open to all clients on this machine: access rules apply only with --tls.";
+const SLOW_BUILD_NOTE: &str = "This build is not for benchmarks: it is only partly optimised. `cargo build --release --package annulus` builds one.\n";
 
 /// Runs a store until Ctrl-C or SIGTERM.
 pub async fn run(arguments: args::Dev) -> Result<(), Failure> {
@@ -434,6 +435,9 @@ impl Dev<'_> {
         };
         text.push_str(&format!("\nConsole: {scheme}://{first}/ui\n"));
         text.push_str(&format!("\nTry it:\n{examples}\nPress Ctrl-C to stop. The data is kept.\n"));
+        if cfg!(debug_assertions) {
+            text.push_str(SLOW_BUILD_NOTE);
+        }
         if let Some(watcher) = watcher {
             let path = watcher.path().display();
             text.push_str(&format!("Watching {path} for changes to `replicas` and `replicationFactor`.\n"));

@@ -6,7 +6,7 @@ use annulus_access::{
     ALL_KEYSPACES, Can, FullPolicy, Grant, KeyspaceRule, KeyspaceRules, LimitRule, LimitRules, PrefixRule, PrefixRules,
     Rights, Rule, RuleIndex, Subject,
 };
-use annulus_crds::limits::Limits;
+use annulus_crds_plain::limits::Limits;
 use serde_json::{Value, json};
 
 /// Rules by their names.

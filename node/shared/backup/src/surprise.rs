@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use jiff::SignedDuration;
+
 use crate::error::Error;
 use crate::model::{Listing, Point, Started, Target};
 use crate::time::format_time;
@@ -76,12 +78,11 @@ impl fmt::Display for Surprise {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Gap { requested_ms, point_ms, next_ms } => {
-                let missing = std::time::Duration::from_secs((requested_ms - point_ms) / 1000);
+                let missing = SignedDuration::from_secs(((requested_ms - point_ms) / 1000).cast_signed());
                 let [requested, point] = [*requested_ms, *point_ms].map(format_time);
-                let missing = humantime::format_duration(missing);
                 write!(
                     f,
-                    "no point is close to {requested}: the chosen one lacks the writes of the {missing} after {point}"
+                    "no point is close to {requested}: the chosen one lacks the writes of the {missing:#} after {point}"
                 )?;
                 next_ms.iter().try_for_each(|next_ms| write!(f, "; the next backup is at {}", format_time(*next_ms)))
             }

@@ -1,12 +1,12 @@
 //! Findings about running members: faults, readiness, certificates, failed requests and releases.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, UNIX_EPOCH};
 
 use annulus_api::fault::{Fault, FaultCause};
 use annulus_api::health::Severity::{self, Critical, Info, Warning};
 use annulus_api::health::{Finding, FindingKind};
 use annulus_api::overview::MemberReport;
+use jiff::Timestamp;
 
 use crate::facts::{Facts, Member, Presence};
 use crate::text::{about, counted, finding, listed, named};
@@ -107,14 +107,13 @@ fn expiring_certificates(facts: &Facts) -> Option<Finding> {
     let expiring = facts.reports().filter_map(|(name, report)| Some((expiry(report, facts.now_ms)?, name)));
     let ((severity, expires_ms), first) = expiring.min()?;
     let names = facts.names(|report| expiry(report, facts.now_ms).is_some());
-    let expires_ms = expires_ms.max(0).cast_unsigned();
-    let verb = if expires_ms > facts.now_ms { "expires" } else { "has expired" };
-    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(expires_ms));
+    let verb = if expires_ms > facts.now_ms.cast_signed() { "expires" } else { "has expired" };
+    let time = Timestamp::from_millisecond(expires_ms.max(0)).unwrap_or(Timestamp::MAX);
     let others = match names.len() - 1 {
         0 => String::new(),
         others => format!("; {} less than a week", counted(others, "other member has", "other members have")),
     };
-    let message = format!("The certificate of {first}, or its CA, {verb} at {time}{others}.");
+    let message = format!("The certificate of {first}, or its CA, {verb} at {time:.0}{others}.");
     let remedy =
         "A member with an expired certificate gets no new connections. `annulus certs` or the operator renews it.";
     Some(about(names, finding(FindingKind::Certificate, severity, message, remedy)))

@@ -1,9 +1,9 @@
-module annulus.dev/tests/clients/etcd/kubernetes
+module annulus.dev/tests/etcd/kubernetes
 
 go 1.27.0
 
 require (
-	annulus.dev/tests/clients/etcd/servers v0.0.0
+	annulus.dev/tests/etcd/servers v0.0.0
 	github.com/stretchr/testify v1.10.0
 	go.etcd.io/etcd/client/v3 v3.6.4
 	go.uber.org/zap v1.27.0
@@ -88,4 +88,4 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-replace annulus.dev/tests/clients/etcd/servers => ../servers
+replace annulus.dev/tests/etcd/servers => ../servers

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"annulus.dev/tests/clients/etcd/servers"
+	"annulus.dev/tests/etcd/servers"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 

@@ -25,7 +25,7 @@ import (
 	"testing"
 	"time"
 
-	"annulus.dev/tests/clients/etcd/servers"
+	"annulus.dev/tests/etcd/servers"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"annulus.dev/tests/clients/etcd/servers"
+	"annulus.dev/tests/etcd/servers"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 

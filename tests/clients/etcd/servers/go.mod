@@ -1,3 +1,3 @@
-module annulus.dev/tests/clients/etcd/servers
+module annulus.dev/tests/etcd/servers
 
 go 1.27.0

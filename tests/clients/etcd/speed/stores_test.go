@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	annulus "annulus.dev/client"
-	"annulus.dev/tests/clients/etcd/servers"
+	"annulus.dev/tests/etcd/servers"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"

@@ -1,6 +1,6 @@
 //! Continuous archiving, and restores to a point in time.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use annulus_client::PutOptions;
 use annulus_harness::{Bank, Http, free_ports, until};
@@ -11,7 +11,7 @@ use super::scene::{Storage, WAIT_LIMIT, balance, client, content, fill, finish, 
 
 /// Waits until the archive has a point after the current time. Returns the time of that point.
 pub(super) async fn next_point(storage: &Storage) -> String {
-    let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+    let now = format!("{:.3}", jiff::Timestamp::now());
     until("the archive has a new point", WAIT_LIMIT, async || {
         let listed = finish(&mut storage.spawn(None, "list URL --key-file key -o json")).text;
         let listed: Value = serde_json::from_str(&listed).ok()?;

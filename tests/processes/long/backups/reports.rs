@@ -50,7 +50,10 @@ async fn an_idle_store_shows_the_points_that_its_archive_has_stored() {
     storage.server.set_faults(Faults::default());
     let stored = storage.json(None, "list URL --key-file key")["periods"][0]["to"].take();
     let point = UNIX_EPOCH + Duration::from_millis(point_ms);
-    assert!(point <= humantime::parse_rfc3339(stored.as_str().unwrap()).unwrap(), "{point_ms} is after {stored}");
+    assert!(
+        point <= stored.as_str().unwrap().parse::<jiff::Timestamp>().unwrap().into(),
+        "{point_ms} is after {stored}"
+    );
 
     let _successor = storage.spawn(Some(&dev), ARCHIVE);
     assert_ne!(overview_from(&http, &address, now_ms()).await["last_backup"], backup);

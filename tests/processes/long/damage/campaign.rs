@@ -1,4 +1,4 @@
-//! Random faults of real processes, with checked histories. `tests/campaign` runs this for an hour.
+//! Random faults of real processes, with checked histories. `cargo xtest campaign` runs this for an hour.
 //!
 //! `ANNULUS_FAULT_MINUTES` sets the duration, and adds full disks, which require the right to mount. Without the variable,
 //! each other fault happens once.

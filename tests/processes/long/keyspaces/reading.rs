@@ -72,7 +72,7 @@ fn now_ms() -> u64 {
 }
 
 fn time_text(time_ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
+    annulus_backup::format_time(time_ms)
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! Runs jobs in parallel, to use the CPU while tests wait for timers.
 //!
 //! ```text
-//!   foreground  processes ─▶ releases ─┬▶ python ─▶ go ─▶ …     tests with real stores; they mostly wait for timers
-//!                                      └▶ javascript ─▶ …
-//!   background  clippy ─▶ doc ─▶ … ─▶ simulations               one at a time, with the lowest priority
+//!   first ─┬▶ foreground  features ─┬▶ scenarios ─▶ …  ─┬▶ last     tests with real stores mostly wait for timers
+//!          │                        └▶ python ─▶ …     ─┤
+//!          └▶ background  linters ─▶ … ─▶ simulations  ─┘           one at a time, with the lowest priority
 //! ```
 //!
 //! Each job writes its output to a file instead of a pipe. A process that outlives the job therefore cannot block this
@@ -11,8 +11,8 @@
 //!
 //! # Why jobs run in parallel
 //!
-//! Suites with real processes wait for leases, elections and timeouts, and leave half of the CPU idle. Clippy, rustdoc,
-//! the release build and the simulations use that time. They have the lowest priority, so that they do not affect the
+//! Suites with real processes wait for leases, elections and timeouts, and leave half of the CPU idle. The linters
+//! and the simulations use that time. They have the lowest priority, so that they do not affect the
 //! suites' measurements. The cost is that a load-sensitive test is more likely to fail here than when it runs alone.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -22,7 +22,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use crate::process::{command, output};
+use crate::process::command;
 
 /// The time and the priority of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub(crate) enum Lane {
     WholeForeground,
     Foreground,
     Background,
+    /// Alone, after all other jobs. Priorities have no effect between a container and its host.
+    Last,
 }
 
 /// The lane of each worker. Real stores compete for CPU and disk, so only two suites run at a time.
@@ -51,8 +53,8 @@ pub(crate) struct Job {
     pub(crate) folder: PathBuf,
     pub(crate) environment: Vec<(String, String)>,
     pub(crate) lane: Lane,
-    /// Whether running no test is a failure.
-    pub(crate) must_test: bool,
+    /// The job fails if it runs fewer tests.
+    pub(crate) least_tests: u64,
 }
 
 /// The result of a finished job.
@@ -66,10 +68,26 @@ pub(crate) struct JobResult {
 /// Runs all jobs and passes each result to `report`. A failed job does not stop the others. No new job starts after
 /// `report` returns false.
 pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(JobResult) -> bool) {
-    // Without `nice`, background jobs run at normal priority.
-    let has_nice = output(&["nice", "-n", "19", "true"], logs).is_some();
-    let (background, foreground): (VecDeque<Job>, _) =
-        jobs.iter().cloned().partition(|job| job.lane == Lane::Background);
+    let in_lanes = |lanes: &[Lane]| jobs.iter().filter(|job| lanes.contains(&job.lane)).cloned().collect();
+    let phases: [(&[Lane], &[Lane]); 3] = [
+        (&[], &[Lane::First]),
+        (&[Lane::WholeForeground, Lane::Foreground], &[Lane::Background]),
+        (&[], &[Lane::Last]),
+    ];
+    for (parallel, serial) in phases {
+        if !run_phase(in_lanes(parallel), in_lanes(serial), logs, &mut report) {
+            return;
+        }
+    }
+}
+
+/// Runs two jobs of `foreground` and one of `background` at a time. Returns false if `report` has.
+fn run_phase(
+    foreground: VecDeque<Job>,
+    background: VecDeque<Job>,
+    logs: &Path,
+    report: &mut impl FnMut(JobResult) -> bool,
+) -> bool {
     let (foreground, background) = (Mutex::new(foreground), Mutex::new(background));
     let (running, whole_foreground) = (Mutex::new(BTreeSet::new()), RwLock::new(()));
     thread::scope(|scope| {
@@ -91,7 +109,7 @@ pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(JobResult) -
                 while let Some((job, _turn)) = next() {
                     let name = job.name.clone();
                     lock(running).insert(name.clone());
-                    let result = run_one(job, logs, has_nice && lane == Lane::Background);
+                    let result = run_one(job, logs);
                     lock(running).remove(&name);
                     if sender.send(result).is_err() {
                         break;
@@ -104,17 +122,17 @@ pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(JobResult) -
             match results.recv_timeout(PROGRESS_INTERVAL) {
                 Ok(result) => {
                     if !report(result) {
-                        break;
+                        break false;
                     }
                 }
-                Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Disconnected) => break true,
                 Err(RecvTimeoutError::Timeout) => {
                     let running: Vec<String> = lock(&running).iter().cloned().collect();
                     eprintln!("still running: {}", running.join(", "));
                 }
             }
         }
-    });
+    })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -122,20 +140,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Runs one job to completion and captures its output.
-pub(crate) fn run_one(job: Job, logs: &Path, background: bool) -> JobResult {
+pub(crate) fn run_one(job: Job, logs: &Path) -> JobResult {
     let started = Instant::now();
     let log = logs.join(format!("{}.log", job.name.replace('/', "-")));
-    let (success, output) = match try_run(&job, &log, background) {
+    let (success, output) = match try_run(&job, &log) {
         Ok(result) => result,
         Err(error) => (false, format!("`{}` could not be run: {error}\n", job.words.join(" "))),
     };
     JobResult { job, success, output, took: started.elapsed() }
 }
 
-fn try_run(job: &Job, log: &Path, background: bool) -> io::Result<(bool, String)> {
+fn try_run(job: &Job, log: &Path) -> io::Result<(bool, String)> {
     let with_path = |error: io::Error| io::Error::new(error.kind(), format!("log file {}: {error}", log.display()));
     let output = fs::File::create(log).map_err(with_path)?;
-    let lowest = ["nice", "-n", "19"].iter().take(if background { 3 } else { 0 });
+    let lowest = ["nice", "-n", "19"].iter().take(if job.lane == Lane::Background { 3 } else { 0 });
     let words: Vec<&str> = lowest.copied().chain(job.words.iter().map(String::as_str)).collect();
     let status = command(&words, &job.folder)
         .envs(job.environment.iter().map(|(name, value)| (name, value)))
@@ -163,7 +181,7 @@ mod tests {
             folder: PathBuf::from("."),
             environment: Vec::new(),
             lane,
-            must_test: false,
+            least_tests: 0,
         }
     }
 
@@ -193,6 +211,18 @@ mod tests {
         assert_eq!(success, [("beside", true), ("fails", false), ("missing", false), ("next", true)]);
         assert!(result[1].2.contains("--no-such-option"), "{}", result[1].2);
         assert!(result[2].2.contains("`annulus-no-such-program` could not be run"), "{}", result[2].2);
+        fs::remove_dir_all(logs).unwrap();
+    }
+
+    #[test]
+    fn first_and_last_jobs_run_before_and_after_all_others() {
+        let (logs, mut names) = (logs("order"), Vec::new());
+        let lanes = [("c", Lane::Last), ("b", Lane::Background), ("a", Lane::First)];
+        run(&lanes.map(|(name, lane)| job(name, &["true"], lane)), &logs, |result| {
+            names.push(result.job.name);
+            true
+        });
+        assert_eq!(names, ["a", "b", "c"]);
         fs::remove_dir_all(logs).unwrap();
     }
 

@@ -1,5 +1,5 @@
-//! `cargo crate NAME ARGUMENT…`: runs `cargo test` for one crate. `tests/tools/unify/Cargo.toml` explains why it reuses the
-//! build of the workspace.
+//! `cargo crate NAME ARGUMENT…`: runs `cargo test` for one crate. `tests/tools/unify/Cargo.toml` explains why it reuses
+//! the build of the workspace.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;

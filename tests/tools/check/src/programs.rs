@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Builds test programs. Prints a JSON line for each to stdout, and compiler errors to stderr.
-pub(crate) const BUILD: &str = "cargo test --no-run --message-format json-render-diagnostics";
+pub(crate) const BUILD: &str = "cargo test --no-run --timings --message-format json-render-diagnostics";
 
 /// A test program of the workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]

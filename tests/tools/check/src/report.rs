@@ -4,6 +4,7 @@ use std::io::{Write, stdout};
 use std::time::Duration;
 
 use crate::lanes::JobResult;
+use crate::timings::slowest_tests;
 
 /// The sums of the `test result:` lines in an output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,22 +53,13 @@ fn reports_a_skip(line: &str) -> bool {
 /// Prints job results and accumulates the totals.
 #[derive(Default)]
 pub(crate) struct Report {
-    /// Whether a job fails if it has skipped a test.
-    forbids_skips: bool,
     totals: Counts,
-    skipped_steps: u64,
     failures: Vec<String>,
-    /// Checks that were not run, each with its command.
-    left_out: Vec<(String, String)>,
     /// Whether a line could not be printed, as after `cargo xtest | head`.
     stdout_closed: bool,
 }
 
 impl Report {
-    pub(crate) fn new(forbids_skips: bool) -> Self {
-        Self { forbids_skips, ..Self::default() }
-    }
-
     /// Prints a line.
     pub(crate) fn print(&mut self, line: &str) {
         // Only `println!` is captured in tests. Their examples of failures must not appear in the output of `cargo test`.
@@ -86,22 +78,22 @@ impl Report {
     pub(crate) fn end(&mut self, result: JobResult) -> bool {
         let JobResult { job, success, mut output, took } = result;
         let mut counts = Counts::of(&output);
-        let ran_nothing = success && job.must_test && counts.ran() == 0;
-        if ran_nothing {
-            output.push_str("the command succeeded but ran no test\n");
+        let lacks_tests = success && counts.ran() < job.least_tests;
+        if lacks_tests {
+            output.push_str(&format!("the command ran {} tests, and must run {}\n", counts.ran(), job.least_tests));
         }
-        let has_forbidden_skip = self.forbids_skips && output.lines().any(reports_a_skip);
-        if has_forbidden_skip {
-            output.push_str("tests must not be skipped with CI=true\n");
+        let has_skipped = output.lines().any(reports_a_skip);
+        if has_skipped {
+            output.push_str("a step must not skip tests\n");
         }
-        let passed = success && !ran_nothing && !has_forbidden_skip;
+        let passed = success && !lacks_tests && !has_skipped;
         let seconds = took.as_secs_f64();
         let tests = if counts.ran() > 0 { format!(", {} passed", counts.passed) } else { String::new() };
         if passed {
             self.print(&format!("ok      {seconds:7.1} s  {}{tests}", job.name));
             // A check without tests counts as one passed test.
             counts.passed = counts.passed.max(1);
-            output.lines().filter(|line| reports_a_skip(line)).for_each(|line| self.print(line));
+            slowest_tests(&output).lines().for_each(|line| self.print(line));
         } else {
             self.print(&format!("FAILED  {seconds:7.1} s  {}\n{output}run it again: {}", job.name, job.command));
             // The totals must show a failure even if no test failed.
@@ -112,18 +104,6 @@ impl Report {
         passed
     }
 
-    /// Prints that a step was skipped because its tool is missing.
-    pub(crate) fn skip(&mut self, step: &str, tool: &str, install: &str) {
-        self.print(&format!("SKIPPED            {step}: install {tool} with `{install}`"));
-        self.skipped_steps += 1;
-    }
-
-    /// Prints that a long suite was skipped because its inputs are unchanged.
-    pub(crate) fn skip_unchanged(&mut self, step: &str) {
-        self.print(&format!("SKIPPED            {step}: it has passed with the same inputs"));
-        self.skipped_steps += 1;
-    }
-
     /// Counts a step as failed without running it.
     pub(crate) fn fail(&mut self, step: &str, reason: &str) {
         self.print(&format!("FAILED             {step}: {reason}"));
@@ -131,21 +111,14 @@ impl Report {
         self.failures.push(step.to_owned());
     }
 
-    /// Records a check that was not run, with its command.
-    pub(crate) fn leave_out(&mut self, what: impl Into<String>, command: impl Into<String>) {
-        self.left_out.push((what.into(), command.into()));
-    }
-
     /// Prints the totals. Returns true if nothing failed and all output was written.
     pub(crate) fn finish(mut self, took: Duration) -> bool {
-        for (what, command) in std::mem::take(&mut self.left_out) {
-            self.print(&format!("not run: {what} ({command})"));
-        }
         if !self.failures.is_empty() {
             self.print(&format!("failed: {}", self.failures.join(", ")));
+            self.print("if a tool is missing, `eval \"$(.ci/tools)\"` installs it");
         }
         self.print(&format!("took {:.1} s", took.as_secs_f64()));
-        let skipped = self.totals.ignored + self.skipped_steps;
+        let skipped = self.totals.ignored;
         self.print(&format!("{} passed, {} failed, {skipped} skipped", self.totals.passed, self.totals.failed));
         self.failures.is_empty() && self.has_reader()
     }
@@ -175,7 +148,7 @@ test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
             folder: PathBuf::new(),
             environment: Vec::new(),
             lane: Lane::Foreground,
-            must_test,
+            least_tests: must_test.into(),
         };
         JobResult { job, success, output: output.to_owned(), took: Duration::ZERO }
     }
@@ -208,19 +181,10 @@ test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
     }
 
     #[test]
-    fn a_skipped_test_fails_its_job_only_in_ci() {
+    fn a_skipped_test_fails_its_job() {
         for output in ["skipped: no cluster", "OK (skipped=2)", "# skipped 1", "ℹ skipped 10"] {
-            assert!(Report::new(false).end(result(true, false, output)));
-            assert!(!Report::new(true).end(result(true, false, output)));
+            assert!(!Report::default().end(result(true, false, output)));
         }
-        assert!(Report::new(true).end(result(true, false, "ok 1 - a dead leader is skipped\n# skipped 0\nOK")));
-    }
-
-    #[test]
-    fn a_skipped_step_is_counted_and_fails_nothing() {
-        let mut report = Report::default();
-        report.skip("deny", "cargo-deny", "cargo install --locked cargo-deny");
-        assert_eq!(report.skipped_steps, 1);
-        assert!(report.finish(Duration::ZERO));
+        assert!(Report::default().end(result(true, false, "ok 1 - a dead leader is skipped\n# skipped 0\nOK")));
     }
 }

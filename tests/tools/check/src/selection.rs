@@ -1,60 +1,88 @@
-//! Parses the arguments, which select steps.
+//! Parses the arguments, and selects the steps.
 
-use crate::steps::{STEPS, Step};
+use crate::changes::Changes;
+use crate::step::{Step, When};
+use crate::steps;
 
-/// The steps to run.
+/// A change of the checks themselves selects the whole gate.
+const CHECKS: [&str; 2] = [".ci", "tests/tools/check"];
+
+/// The arguments of `cargo xtest`.
+#[derive(Default)]
 pub(crate) struct Selection {
-    /// In the order of `STEPS`.
-    pub(crate) steps: Vec<&'static Step>,
-    /// Whether the arguments name no step to run.
-    pub(crate) is_full_run: bool,
-    /// Whether to skip long suites that have passed with the same inputs.
-    pub(crate) only_changed: bool,
+    named: Vec<String>,
+    excepted: Vec<String>,
+    all: bool,
+    since: Option<String>,
+    /// Whether to leave out the steps that have passed with the same sources.
+    pub(crate) continues: bool,
+    /// Whether to print the steps instead of running them.
+    pub(crate) lists: bool,
 }
 
 impl Selection {
     /// Parses the arguments, or returns a message for the user.
     pub(crate) fn of(arguments: &[String]) -> Result<Self, String> {
-        let (mut named, mut excepted, mut only_changed) = (Vec::new(), Vec::new(), false);
-        let mut arguments = arguments.iter();
+        let mut selection = Self::default();
+        let mut arguments = arguments.iter().cloned();
         while let Some(argument) = arguments.next() {
+            let mut value = |what| arguments.next().ok_or_else(|| format!("{argument} needs {what}"));
             match argument.as_str() {
-                "--changed" => only_changed = true,
-                "--except" => excepted.push(step_name(arguments.next().ok_or("--except needs the name of a step")?)?),
-                name => named.push(step_name(name)?),
+                "--all" => selection.all = true,
+                "--continue" => selection.continues = true,
+                "--list" => selection.lists = true,
+                "--since" => selection.since = Some(value("a commit")?),
+                "--except" => selection.excepted.push(known(value("the name of a step")?)?),
+                _ => selection.named.push(known(argument)?),
             }
         }
-        let is_selected =
-            |step: &&Step| (named.is_empty() || named.contains(&step.name)) && !excepted.contains(&step.name);
-        let steps: Vec<&Step> = STEPS.iter().filter(is_selected).collect();
-        if steps.is_empty() {
-            return Err("the arguments leave no step to run".to_owned());
-        }
-        Ok(Self { steps, is_full_run: named.is_empty(), only_changed })
+        Ok(selection)
+    }
+
+    /// The commit to compare with, if changed paths select the steps.
+    pub(crate) fn since(&self) -> Option<&str> {
+        (self.named.is_empty() && !self.all).then(|| self.since.as_deref().unwrap_or("origin/main"))
+    }
+
+    /// Returns the selected steps, in the order of their table.
+    pub(crate) fn steps(&self, changes: Option<&Changes>) -> Vec<&'static Step> {
+        let is_due = |step: &Step| match (changes, step.when) {
+            (None, _) => self.named.is_empty() || self.named.iter().any(|name| step.has_name(name)),
+            (Some(_), When::Always) => true,
+            (Some(changes), When::Changed(paths)) => paths.iter().chain(&CHECKS).any(|path| changes.include(path)),
+            (Some(changes), When::OwnChange(paths)) => paths.iter().any(|path| changes.include(path)),
+            (Some(_), When::Long) => false,
+        };
+        steps::all().filter(|step| is_due(step) && !self.excepted.iter().any(|name| step.has_name(name))).collect()
     }
 }
 
-fn step_name(name: &str) -> Result<&'static str, String> {
-    let step = STEPS.iter().find(|step| step.name == name);
-    step.map(|step| step.name).ok_or_else(|| format!("{}\n\nthere is no step or option `{name}`", help()))
+fn known(name: String) -> Result<String, String> {
+    match steps::all().any(|step| step.has_name(&name)) {
+        true => Ok(name),
+        false => Err(format!("{}\nthere is no step or option `{name}`", help())),
+    }
 }
 
 /// Returns the usage text, with a list of all steps.
 pub(crate) fn help() -> String {
-    let mut text = "cargo xtest                  runs every step\n\
-                    cargo xtest NAME…            runs these steps\n\
-                    cargo xtest --except NAME    runs all other steps\n\
-                    cargo xtest --changed        skips a long suite (*) if it has passed here with the same inputs\n\n\
-                    steps:\n"
+    let mut text = "cargo xtest          runs the gate: the steps that the changes since origin/main select\n\
+                    cargo xtest --all    runs every step, which takes hours\n\
+                    cargo xtest NAME…    runs these steps; `kind` also runs `kind/life` and the other parts\n\n\
+                    --since COMMIT       compares with this commit. Without a difference, the last release is used.\n\
+                    --continue           leaves out the steps that have passed here with the same files\n\
+                    --except NAME        leaves out a step\n\
+                    --list               only prints the selected steps\n\n\
+                    A step fails if a tool is missing. `eval \"$(.ci/tools)\"` installs the tools.\n\n"
         .to_owned();
-    for step in STEPS {
-        let folder = if step.folder.is_empty() { String::new() } else { format!(" (in {})", step.folder) };
-        let long = if step.inputs.is_some() { '*' } else { ' ' };
-        text.push_str(&format!("{long} {:20} {}{folder}\n", step.name, step.command.replace(" * ", " '*' ")));
+    for step in steps::all() {
+        let when = match step.when {
+            When::Always => "always".to_owned(),
+            When::Changed(paths) | When::OwnChange(paths) => format!("after a change of {}", paths.join(" ")),
+            When::Long => "with --all".to_owned(),
+        };
+        text.push_str(&format!("  {:20} {when}\n", step.name));
     }
-    text.push_str(
-        "\nWith CI=true, a missing tool is a failure, and simulations run more seeds. ANNULUS_SEEDS sets their number.",
-    );
     text
 }
 
@@ -62,35 +90,44 @@ pub(crate) fn help() -> String {
 mod tests {
     use super::*;
 
-    fn select(arguments: &[&str]) -> Result<Vec<&'static str>, String> {
-        let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        Ok(Selection::of(&arguments)?.steps.iter().map(|step| step.name).collect())
+    fn select(arguments: &str, changed: &[&str]) -> Result<Vec<&'static str>, String> {
+        let selection = Selection::of(&arguments.split_whitespace().map(str::to_owned).collect::<Vec<_>>())?;
+        let changes = selection.since().map(|_| Changes::of_paths(changed));
+        Ok(selection.steps(changes.as_ref()).iter().map(|step| step.name).collect())
     }
 
     #[test]
-    fn no_arguments_selects_all_steps() {
-        assert_eq!(select(&[]).unwrap().len(), STEPS.len());
+    fn changed_paths_select_the_steps_of_the_gate() {
+        let always = ["test", "features", "scenarios", "seeds"];
+        for (path, selected, left_out) in [
+            ("LICENSE", "test", "clippy"),
+            ("node/member/core/src/lib.rs", "clippy", "kind/life"),
+            ("operator/src/main.rs", "kind/life", "ruff"),
+            ("crds/src/lib.rs", "kind/life", "kind/1"),
+            ("charts/annulus-operator/values.yaml", "kind/life", "clippy"),
+            ("node/clients/go/ring.go", "staticcheck", "mypy"),
+            (".ci/run", "kind/life", "processes"),
+        ] {
+            let steps = select("", &[path]).unwrap();
+            assert!(always.iter().chain([&selected]).all(|name| steps.contains(name)), "{path}: {steps:?}");
+            assert!(!steps.contains(&left_out), "{path}: {steps:?}");
+        }
     }
 
     #[test]
-    fn steps_run_once_in_table_order() {
-        assert_eq!(select(&["clippy", "fmt", "fmt"]).unwrap(), ["fmt", "clippy"]);
+    fn names_select_steps_and_their_parts_once_in_table_order() {
+        assert_eq!(select("--all", &[]).unwrap().len(), steps::all().count());
+        assert_eq!(select("clippy fmt fmt", &[]).unwrap(), ["fmt", "clippy", "clippy/long"]);
+        assert_eq!(select("clippy --except clippy/long", &[]).unwrap(), ["clippy"]);
     }
 
     #[test]
-    fn except_leaves_out_only_its_step() {
-        let steps = select(&["--changed", "--except", "test"]).unwrap();
-        assert!(steps.len() == STEPS.len() - 1 && !steps.contains(&"test"), "{steps:?}");
-        assert_eq!(select(&["--except"]).unwrap_err(), "--except needs the name of a step");
-        assert_eq!(select(&["fmt", "--except", "fmt"]).unwrap_err(), "the arguments leave no step to run");
-    }
-
-    #[test]
-    fn an_unknown_name_is_rejected_with_the_list_of_steps() {
-        for unknown in ["clipy", "", "tests/processes/long", "--all"] {
-            let error = select(&["fmt", unknown]).unwrap_err();
+    fn a_wrong_argument_is_rejected() {
+        assert_eq!(select("--except", &[]).unwrap_err(), "--except needs the name of a step");
+        for unknown in ["clipy", "kin", "--changed"] {
+            let error = select(unknown, &[]).unwrap_err();
             assert!(error.ends_with(&format!("\nthere is no step or option `{unknown}`")), "{error}");
-            assert!(error.contains("cargo clippy"), "{error}");
+            assert!(error.contains("  clippy "), "{error}");
         }
     }
 }

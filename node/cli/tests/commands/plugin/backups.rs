@@ -99,7 +99,7 @@ async fn the_cluster_gets_a_local_or_relative_time_in_utc() {
     let manifest: Value = serde_json::from_str(&out).unwrap();
     let time = manifest["spec"]["restore"]["time"].as_str().unwrap();
     assert_eq!(errors, format!("annulus: `90m ago` is {time}\n"));
-    assert_eq!(humantime::parse_rfc3339(time).unwrap().elapsed().unwrap().as_secs() / 60, 90);
+    assert_eq!(jiff::Timestamp::now().duration_since(time.parse().unwrap()).as_mins(), 90);
 
     let (code, _, errors) = fake.run_in(&berlin, &restore("2026-10-25 02:30")).await;
     assert!(code == 2 && errors.contains("occurs twice in Europe/Berlin"), "{errors}");

@@ -3,8 +3,8 @@
 //! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace.
 
 use annulus_access::{ALL_CERTIFICATES, ALL_KEYSPACES, Can, Grant, KeyspaceRule, PrefixRule, Rule};
-use annulus_crds::limits::Limits;
-use annulus_crds::storage_access::Subject;
+use annulus_crds_plain::limits::Limits;
+use annulus_crds_plain::storage_access::Subject;
 use annulus_files::Mistake;
 use annulus_files::yaml::{Documents, Value};
 use serde::Deserialize;

@@ -22,7 +22,9 @@ pub(crate) mod totals;
 pub(crate) mod watches;
 
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
+
+use jiff::Timestamp;
 
 use self::changes::Changes;
 use self::journal::Journal;
@@ -71,5 +73,5 @@ impl Activity {
 
 /// Returns the current time in RFC 3339. All such texts have the same length, so they sort by time.
 pub(crate) fn now_as_text() -> String {
-    humantime::format_rfc3339_micros(SystemTime::now()).to_string()
+    format!("{:.6}", Timestamp::now())
 }

@@ -14,6 +14,7 @@ use annulus_core::map::policy::Stamp;
 use annulus_core::replica::Settings;
 use annulus_net::open_files;
 use annulus_storage::{Directory, Disk, DroppedTail, Identity, IdentityFile};
+use futures_util::future::LocalBoxFuture;
 use rand::Rng;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -114,7 +115,8 @@ pub enum Error {
 }
 
 /// Runs a member until `stop` completes, then shuts down gracefully.
-pub fn run(config: Config, stop: impl Future<Output = ()>) -> Result<(), Error> {
+// `stop` is boxed. With a generic argument, the whole server would be compiled in the crate of the caller.
+pub fn run(config: Config, stop: LocalBoxFuture<'_, ()>) -> Result<(), Error> {
     let security = Arc::new(Security::open(&config)?);
     let listeners = Listeners::bind(&config)?;
     let (data, on_damage) = (config.data.clone(), config.on_damage);

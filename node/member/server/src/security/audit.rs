@@ -9,11 +9,12 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use annulus_api::activity::Client;
 use annulus_http::{Problem, Response};
 use crossbeam_channel::{Receiver, Sender};
+use jiff::Timestamp;
 use prometheus_client::metrics::counter::Counter;
 use serde::Serialize;
 
@@ -119,7 +120,7 @@ impl Audit {
     fn queue(&self, audit: &'static str, event: Event<'_>, reason: Option<&str>, ends: Option<&Ended>, limit: usize) {
         let Some(lines) = &self.lines else { return };
         let line = || {
-            let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+            let time = format!("{:.3}", Timestamp::now());
             serde_json::to_string(&Line { time, audit, event, reason, ends })
                 .expect("strings and numbers always serialise")
         };

@@ -1,4 +1,4 @@
-module annulus.dev/tests/clients/etcd/clients/go
+module annulus.dev/tests/etcd/clients/go
 
 go 1.27.0
 

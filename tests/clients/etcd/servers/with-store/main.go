@@ -25,7 +25,7 @@ import (
 	"syscall"
 	"time"
 
-	"annulus.dev/tests/clients/etcd/servers"
+	"annulus.dev/tests/etcd/servers"
 )
 
 // pause is the time that a member stays down, and the time between its return and the next kill.

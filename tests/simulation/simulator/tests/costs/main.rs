@@ -1,6 +1,6 @@
 //! Fails if an operation needs over 10 % more work than `costs.txt` records. `ANNULUS_REWRITE=1` records the current counts.
 //!
-//! docs/testing.md#cost-of-an-operation describes the counts. This is a separate program, because its allocator would slow down the
+//! tests/README.md describes the counts. This is a separate program, because its allocator would slow down the
 //! other tests.
 
 use std::alloc::System;
