@@ -24,9 +24,7 @@ def lag_seconds(store: Store) -> float:
 
 def accepts_write(store: Store) -> bool:
     with urllib.request.urlopen(
-        urllib.request.Request(
-            f"http://{store.members[0].client}/v1/kv/probe", b"", method="PUT"
-        ),
+        urllib.request.Request(f"http://{store.members[0].client}/v1/kv/probe", b"", method="PUT"),
         timeout=5,
     ):
         return True
@@ -45,9 +43,7 @@ def measure(program: str, total_bytes: float, report: Callable[[str], None]) -> 
         new_store(program, program, number=1) as standby,
     ):
         primary.fill(total_bytes, 4096)
-        rate = int(
-            primary.run("bench", "--op", "put", "--secs", "10")["per_second"] / 2
-        )
+        rate = int(primary.run("bench", "--op", "put", "--secs", "10")["per_second"] / 2)
         primary.start(
             "backup",
             "create",
@@ -64,30 +60,20 @@ def measure(program: str, total_bytes: float, report: Callable[[str], None]) -> 
             follow(standby, folder),
             max(member.peak_memory_bytes() for member in standby.members),
         )
-        report(
-            f"first copy of {total_bytes / GIB:.1f} GiB: {seconds:.1f} s, peak memory {peak / MIB:.0f} MiB"
-        )
-        until(
-            "the standby has caught up", lambda: lag_seconds(standby) < INTERVAL_SECONDS
-        )
+        report(f"first copy of {total_bytes / GIB:.1f} GiB: {seconds:.1f} s, peak memory {peak / MIB:.0f} MiB")
+        until("the standby has caught up", lambda: lag_seconds(standby) < INTERVAL_SECONDS)
 
         load, lags = (
-            primary.start(
-                "bench", "--op", "put", "--rate", str(rate), "--secs", str(LOAD_SECONDS)
-            ),
+            primary.start("bench", "--op", "put", "--rate", str(rate), "--secs", str(LOAD_SECONDS)),
             [],
         )
         while load.poll() is None:
             lags.append(lag_seconds(standby))
             time.sleep(0.2)
         halves = [max(lags[: len(lags) // 2]), max(lags[len(lags) // 2 :])]
-        report(
-            f"highest lag at {result(load)['per_second']:.0f} of {rate} puts/s: {halves[0]:.1f} s, then {halves[1]:.1f} s"
-        )
+        report(f"highest lag at {result(load)['per_second']:.0f} of {rate} puts/s: {halves[0]:.1f} s, then {halves[1]:.1f} s")
 
-        primary.start(
-            "bench", "--op", "put", "--rate", str(rate), "--secs", str(LOAD_SECONDS)
-        )
+        primary.start("bench", "--op", "put", "--rate", str(rate), "--secs", str(LOAD_SECONDS))
         time.sleep(1.5 * INTERVAL_SECONDS)
         began = time.monotonic()
         primary.run("standby", "hand-over", folder, "--yes")
@@ -99,14 +85,10 @@ def measure(program: str, total_bytes: float, report: Callable[[str], None]) -> 
             lambda: accepts_write(standby),
             pause=0.01,
         )
-        report(
-            f"switchover under that load: {time.monotonic() - began:.1f} s, of which {handed_over:.1f} s for the hand-over"
-        )
+        report(f"switchover under that load: {time.monotonic() - began:.1f} s, of which {handed_over:.1f} s for the hand-over")
 
         standby.start("backup", "create", folder, "--continuous")
-        report(
-            f"backup of the new primary, and its comparison with the old one: {follow(primary, folder):.1f} s"
-        )
+        report(f"backup of the new primary, and its comparison with the old one: {follow(primary, folder):.1f} s")
         for member in standby.members:
             member.kill()
         began = time.monotonic()

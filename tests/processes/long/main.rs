@@ -4,6 +4,7 @@
 
 mod backups;
 mod blocked_log;
+mod compare;
 mod damage;
 mod dev;
 mod etcd_watches;

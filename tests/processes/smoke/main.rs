@@ -1,7 +1,6 @@
 //! A short test with real processes for each feature. `cargo test` runs them, and `tests/processes/long` has the long ones.
 
 mod backups;
-mod compare;
 mod etcd;
 mod imports;
 mod incidents;

@@ -151,14 +151,14 @@ fn ci_runs_the_second_command_of_the_readme() {
 #[test]
 fn a_crate_without_debug_assertions_has_none() {
     let profile = text(Path::new("Cargo.toml")).expect("a manifest");
-    let mut found = Vec::new();
+    let (files, mut found) = (files(), Vec::new());
     for package in members() {
         let setting =
             format!("\n{} = {{ opt-level = 2, debug-assertions = false", package["name"].as_str().expect("a name"));
         let manifest = relative(package["manifest_path"].as_str().expect("a manifest"));
-        let is_inside = |file: &PathBuf| profile.contains(&setting) && file.starts_with(manifest.with_file_name(""));
-        let has_one = |file: &PathBuf| text(file).is_some_and(|text| text.contains("debug_assert"));
-        found.extend(files().into_iter().filter(is_inside).filter(has_one).map(|file| file.display().to_string()));
+        let is_inside = |file: &&PathBuf| profile.contains(&setting) && file.starts_with(manifest.with_file_name(""));
+        let has_one = |file: &&PathBuf| text(file).is_some_and(|text| text.contains("debug_assert"));
+        found.extend(files.iter().filter(is_inside).filter(has_one).map(|file| file.display().to_string()));
     }
     assert_none("the tests would not run these assertions; use `assert!`", found);
 }

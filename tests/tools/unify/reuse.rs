@@ -1,5 +1,5 @@
 //! `cargo crate` and `cargo annulus` must reuse the build of `cargo test`. Tidy compares the features, but a setting of the profile can
-//! also cause a second build: with `lto = "off"`, the dependencies of macros differ between selections of packages.
+//! also cause a second build: see `build-override` in the top-level Cargo.toml.
 
 use std::env;
 use std::process::Command;

@@ -31,8 +31,10 @@ def rustc_arguments() -> str:
         for file in map(Path, message.get("filenames", [])):
             if file.suffix in (".rlib", ".rmeta", ".so"):
                 arguments.add(f"-Ldependency={file.parent}")
-                if message["target"]["name"] in ("annulus_client", "tokio"):
-                    arguments.add(f"--extern={message['target']['name']}={file}")
+                # Build scripts have another Tokio, without the features of the tests.
+                name = message["target"]["name"]
+                if name == "annulus_client" or (name == "tokio" and "test-util" in message["features"]):
+                    arguments.add(f"--extern={name}={file}")
     return "\n".join(sorted(arguments))
 
 

@@ -409,7 +409,7 @@ mod tests {
         assert!(size("64m").is_err());
         assert_eq!(wanted.unused["deletionProtection"], true);
         assert_eq!(wanted.unused["podTemplate"]["nodeSelector"], json!({"team": "storage", "disk": "fast"}));
-        assert_eq!(wanted.unused["resources"]["requests"], json!({"cpu": "1", "memory": "1.5Gi"}));
+        assert_eq!(wanted.unused["resources"]["requests"], json!({"cpu": 1, "memory": "1.5Gi"}));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! They are compiled only with the feature `known-bugs`, which releases do not use. Without it, [`planted`] is a
 //! constant `false`. To add a bug, add a [`Bug`] variant, a row in [`ALL`], a call to [`planted`] in the affected code,
-//! and a test in `tests/simulation/simulator/tests/simulator/planted_bugs.rs` that names the profile that detects it.
+//! and a test in `tests/simulation/simulator/tests/seeds/planted_bugs.rs` that names the profile that detects it.
 //!
 //! The same feature lets tests replace [`tunable`] limits, so that a short run with few keys reaches them.
 

@@ -3,7 +3,7 @@
 use crate::profile::Profile;
 use crate::world::{Report, run};
 
-/// The seeds that `simulator` runs twice. `seeds` skips them.
+/// The seeds that `simulator` runs. `seeds` uses them only to check that a run is deterministic.
 pub const QUICK_SEEDS: [(u64, Profile); 18] = [
     (1, Profile::General),
     (2, Profile::General),

@@ -14,14 +14,8 @@ files = {
     "cert_cert": "user-programs.crt",
     "cert_key": "user-programs.key",
 }
-access = {
-    option: f"{folder}/{file}"
-    for folder in sys.argv[3:]
-    for option, file in files.items()
-}
-client = etcd3gw.client(
-    host=endpoint.hostname, port=endpoint.port, protocol=endpoint.scheme, **access
-)
+access = {option: f"{folder}/{file}" for folder in sys.argv[3:] for option, file in files.items()}
+client = etcd3gw.client(host=endpoint.hostname, port=endpoint.port, protocol=endpoint.scheme, **access)
 for number in range(KEYS):
     client.put(f"{prefix}/keys/{number}", "old")
 events, cancel = client.watch_prefix(f"{prefix}/keys/")

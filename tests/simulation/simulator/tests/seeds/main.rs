@@ -1,14 +1,16 @@
-//! The long runs of the simulator. They use the first seeds that the quick tests don't run.
+//! The planted bugs, and the long runs of the simulator. These use the first seeds that the quick tests don't run.
 //!
 //! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20). Other tests run a share.
 //! - `ANNULUS_FIRST_SEED=5000`: skips the lower seeds (default 1).
 //! - `ANNULUS_PROFILE=Leases`: the profile for that test (default `General`).
 
+mod planted_bugs;
+
 use annulus_simulator::faults::{self, Counters, Fault};
 use annulus_simulator::keyspaces::coverage::{Case, Coverage};
 use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};
 use annulus_simulator::txns::record::ListingCase;
-use annulus_simulator::{Profile, Report, moments, seeds};
+use annulus_simulator::{Profile, Report, moments, run, seeds};
 
 /// Default for `ANNULUS_SEEDS`.
 const SEEDS: u64 = 20;
@@ -59,6 +61,19 @@ fn assert_passes(count: u64, profile: Profile) -> Counters {
     println!("{count} seeds of {profile:?}, {answered} operations answered; {counters}");
     assert!(failures.is_empty(), "seeds {failures:?} failed");
     counters
+}
+
+#[test]
+fn a_few_seeds_give_the_same_trace_twice() {
+    for (seed, profile) in QUICK_SEEDS {
+        let first = run_seed(seed, profile, TRACES).unwrap_or_else(|failure| panic!("{failure}")).trace;
+        let second = run(seed, profile).trace;
+        if first.text() != second.text() {
+            let paths = (first.save(TRACES, &format!("first-{seed}")), second.save(TRACES, &format!("second-{seed}")));
+            panic!("seed {seed} gave two traces: compare {} and {}", paths.0.display(), paths.1.display());
+        }
+        println!("seed {seed}: {}", first.hash());
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The quick tests of the simulator: a few seeds, every planted bug, the model of keyspaces, and the cost of a growing store.
+//! The quick tests of the simulator: a few seeds, the model of keyspaces, and the cost of a growing store.
 //!
 //! These variables choose the run of `replay`:
 //!
@@ -9,27 +9,23 @@
 mod growth;
 mod keyspace_model;
 mod old_volume;
-mod planted_bugs;
 mod standby;
 
+use std::collections::BTreeMap;
+
 use annulus_core::bugs;
+use annulus_simulator::seeds;
 use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};
-use annulus_simulator::{run, seeds};
 
 /// The folder for saved traces.
 const TRACES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/simulator");
 
 #[test]
-fn a_few_seeds_pass_and_give_the_same_trace_twice() {
-    for (seed, profile) in QUICK_SEEDS {
-        let first = run_seed(seed, profile, TRACES).unwrap_or_else(|failure| panic!("{failure}")).trace;
-        let second = run(seed, profile).trace;
-        if first.text() != second.text() {
-            let paths = (first.save(TRACES, &format!("first-{seed}")), second.save(TRACES, &format!("second-{seed}")));
-            panic!("seed {seed} gave two traces: compare {} and {}", paths.0.display(), paths.1.display());
-        }
-        println!("seed {seed}: {}", first.hash());
-    }
+fn a_seed_of_each_profile_passes() {
+    let profiles = BTreeMap::from(QUICK_SEEDS);
+    let ran = seeds::each(&QUICK_SEEDS.map(|(seed, _)| seed), |seed| run_seed(seed, profiles[&seed], TRACES).err());
+    let failures: Vec<String> = ran.into_iter().filter_map(|(_, failure)| failure).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

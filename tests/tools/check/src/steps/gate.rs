@@ -1,6 +1,6 @@
 //! The tests of the gate. All use the build of `cargo test`.
 
-use super::{CHECK, CLIENT, ETCD, GO, JAVASCRIPT, KSTATUS, PROGRAM, PYTHON, WITHOUT_CGO};
+use super::defaults::{CHECK, CLIENT, ETCD, GO, JAVASCRIPT, KSTATUS, PROGRAM, PYTHON, WITHOUT_CGO};
 use crate::lanes::Lane;
 use crate::step::When::{Always, Changed, OwnChange};
 use crate::step::{Kind, Step, When};
@@ -50,7 +50,7 @@ pub(super) const STEPS: &[Step] = &[
     Step {
         name: "scenarios",
         when: Always,
-        command: "python3 -m unittest",
+        command: "python3 run_parallel.py",
         folder: "tests/clients/scenarios",
         ..CLIENT
     },
@@ -60,7 +60,7 @@ pub(super) const STEPS: &[Step] = &[
     Step { name: "go", when: STORE, command: "go test -count=1 ./...", folder: GO, ..CLIENT },
     Step {
         name: "examples",
-        when: Changed(&["node", "crds", "tests/upgrade", "Cargo.lock"]),
+        when: Changed(&["node", "crds", "charts", "tests/upgrade", "tests/clients", "Cargo.lock"]),
         command: "unshare --map-root-user --net --mount --pid --fork --kill-child --mount-proc python3 -m unittest",
         folder: "tests/upgrade/examples",
         ..CLIENT
@@ -88,13 +88,8 @@ pub(super) const STEPS: &[Step] = &[
         folder: KSTATUS,
         ..CHECK
     },
-    // `cargo test` has a seed of each profile. These are further ones.
-    Step {
-        name: "seeds",
-        when: Always,
-        command: "cargo test --test seeds -- --exact targeted_profiles_pass_without_planted_bugs",
-        ..PROGRAM
-    },
+    // Every planted bug, further seeds, and the check that a run is deterministic.
+    Step { name: "seeds", when: Always, command: "cargo test --test seeds -- planted_bugs same_trace", ..PROGRAM },
     Step { name: "kind/programs", when: KUBERNETES, command: ".ci/kubernetes prepare", ..CHECK },
     Step { name: "kind/life", when: KUBERNETES, command: ".ci/kubernetes life::", lane: Lane::Last, ..CLIENT },
 ];

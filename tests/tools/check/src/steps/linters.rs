@@ -1,6 +1,6 @@
 //! The formatters, linters and type checkers. Each runs after a change of its language.
 
-use super::{CHECK, GO, JAVASCRIPT, KSTATUS, PYTHON, WITHOUT_CGO};
+use super::defaults::{CHECK, GO, JAVASCRIPT, KSTATUS, PYTHON, WITHOUT_CGO};
 use crate::step::Step;
 use crate::step::When::{Changed, OwnChange};
 

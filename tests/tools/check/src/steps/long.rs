@@ -1,6 +1,6 @@
 //! The steps that only `cargo xtest --all` has. Steps of several hours are split, because `--continue` repeats a whole step.
 
-use super::{CHECK, CLIENT, ETCD, PROGRAM, WITHOUT_CGO};
+use super::defaults::{CHECK, CLIENT, ETCD, PROGRAM, WITHOUT_CGO};
 use crate::lanes::Lane;
 use crate::step::{Kind, Step};
 

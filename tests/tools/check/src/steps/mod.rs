@@ -1,34 +1,11 @@
 //! The tables of all checks. Within a lane, the steps start in the order of their table.
 
+mod defaults;
 mod gate;
 mod linters;
 mod long;
 
-use crate::lanes::Lane;
-use crate::step::{Kind, Step, When};
-
-/// Default values for the tables.
-const CHECK: Step = Step {
-    name: "",
-    when: When::Long,
-    command: "",
-    folder: "",
-    environment: &[],
-    kind: Kind::Check,
-    lane: Lane::Background,
-};
-const PROGRAM: Step = Step { kind: Kind::Program, ..CHECK };
-const CLIENT: Step = Step { kind: Kind::Client, lane: Lane::Foreground, ..CHECK };
-
-/// All builds of etcd's packages use the same settings, so that they share Go's cache.
-const WITHOUT_CGO: (&str, &str) = ("CGO_ENABLED", "0");
-/// Go builds etcd and etcdctl for these steps.
-const ETCD: Step = Step { folder: "tests/clients/etcd", environment: &[WITHOUT_CGO], ..CLIENT };
-
-const PYTHON: &str = "node/clients/python";
-const JAVASCRIPT: &str = "node/clients/javascript";
-const GO: &str = "node/clients/go";
-const KSTATUS: &str = "tests/kubernetes/kstatus";
+use crate::step::Step;
 
 /// Returns every step.
 pub(crate) fn all() -> impl Iterator<Item = &'static Step> {
@@ -40,6 +17,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::step::{Kind, When};
 
     #[test]
     fn every_step_has_a_unique_name_and_a_command() {

@@ -18,7 +18,7 @@ use crate::TRACES;
 
 /// Seeds within which each known bug must be caught.
 const BUG_SEEDS: u64 = 100;
-const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulator/planted_bugs.txt");
+const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds/planted_bugs.txt");
 
 /// Keeps parallel tests from reading or writing the table while one of them rewrites it.
 static TABLE_LOCK: Mutex<()> = Mutex::new(());
