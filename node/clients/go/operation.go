@@ -116,11 +116,11 @@ func (op *operation) rejected(answer *response, rejection *Error, doubt error) e
 // settles reports whether the rejection of a retry is also the outcome of the earlier requests. A proxy does not know these requests. A member
 // checks credentials, fences and its own state before it looks for them.
 func (op *operation) settles(answer *response, rejection *Error) bool {
-	if rejection.Kind == ErrAccessDenied || rejection.Kind == ErrUnavailable || rejection.Problem == "stale-token" {
+	if rejection.Kind == ErrAccessDenied || rejection.Kind == ErrUnavailable || rejection.Problem == "stale-token" || rejection.Problem == "" {
 		return false
 	}
 	isMalformed := answer.status == http.StatusBadRequest || answer.status == http.StatusRequestEntityTooLarge
-	return isMalformed || op.effect != transactional && rejection.Problem != ""
+	return isMalformed || op.effect != transactional
 }
 
 // gaveUp returns the error of an operation without an outcome. doubt is set if a request may have been applied. failure is the last failure of

@@ -122,6 +122,7 @@ class Errors(FakeScenarios):
             Failure("put", [LOST, problem(503, "not-primary"), ok()], "outcome-unknown"),
             Failure("put", [LOST, problem(409, "idempotency-forgotten"), ok()], "outcome-unknown", "idempotency-forgotten"),
             Failure("increment", [LOST, STALE_TOKEN], "outcome-unknown"),
+            *(Failure("put", [LOST, Reply(status, b"a proxy")], "outcome-unknown") for status in (400, 404, 413)),
             *(
                 Failure(op, [LOST, denial], "outcome-unknown", "was rejected")
                 for denial in DENIALS

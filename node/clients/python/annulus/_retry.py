@@ -142,7 +142,8 @@ class Retry:
 
     def rejected(self, error: AnnulusError, *, is_unrelated: bool = False) -> AnnulusError:
         """Returns the error for a rejection: `OutcomeUnknown` if an earlier attempt may have succeeded despite it."""
-        is_unrelated = is_unrelated or isinstance(error, AccessDenied) or error.problem == "idempotency-forgotten"
+        # A rejection without a problem type comes from a proxy.
+        is_unrelated = is_unrelated or isinstance(error, AccessDenied) or error.problem in (None, "idempotency-forgotten")
         if not self._doubt or not (is_unrelated or self._request.effect is Effect.TRANSACTION):
             return error
         unknown = OutcomeUnknown(f"the outcome is unknown: {self._doubt}; a retry was rejected: {error}", error.problem, error.details)
