@@ -33,6 +33,8 @@ fn no_library_is_compiled_again_after_cargo_test() {
     // Only the command line has other features in the README's first command.
     let (_, log) = cargo(&["annulus", "--version"]);
     assert!(log.lines().all(|line| !line.contains("Compiling ") || line.contains(" annulus v")), "{log}");
+    // Other steps need the binary with all commands.
+    cargo(&["test", "--no-run"]);
     // A filter changes which targets Cargo selects.
     let (_, log) = cargo(&["crate", "annulus-api", "word", "--no-run"]);
     assert!(log.contains("annulus_api") && !log.contains("unify"), "only the named crate is built:\n{log}");

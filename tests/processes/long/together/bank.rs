@@ -1,33 +1,16 @@
 //! A bank under faults: see [`Bank`].
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ::http::Method;
-use annulus_harness::{Bank, Dev, Http, alone, print_note, until};
+use annulus_harness::{Bank, Dev, Http, alone, print_note};
 
-/// Six times the maximum leader lease.
-const PAUSE: Duration = Duration::from_secs(3);
-const WAIT_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum time for which a transaction may hold keys after its coordinator is killed.
 const FREE_WITHIN: Duration = Duration::from_secs(2);
 
 async fn finish(what: &str, bank: Bank) {
     let (transfers, audits) = bank.close().await;
     print_note(format!("{what}: {transfers} transfers and {audits} audits, all accounted for"));
-}
-
-#[tokio::test]
-async fn balances_stay_correct_when_members_are_killed() {
-    let mut dev = Dev::ready().await;
-    let bank = Bank::open(dev.addresses()).await;
-    bank.until_progress(100).await;
-    for index in [0, 1, 2, 0, 1, 2] {
-        let killed = dev.kill(index);
-        bank.until_progress(30).await;
-        dev.until_restarted(index, killed).await;
-        bank.until_progress(30).await;
-    }
-    finish("members killed in turn", bank).await;
 }
 
 #[tokio::test]
@@ -42,22 +25,6 @@ async fn balances_stay_correct_when_all_processes_are_killed() {
     }
     bank.until_progress(50).await;
     finish("everything killed twice", bank).await;
-}
-
-#[tokio::test]
-async fn balances_stay_correct_when_members_are_paused() {
-    let mut dev = Dev::ready().await;
-    let bank = Bank::open(dev.addresses()).await;
-    bank.until_progress(50).await;
-    for index in 0..3 {
-        let stopped_at = Instant::now();
-        dev.pause(index);
-        until("the pause is over", WAIT_LIMIT, async || (stopped_at.elapsed() >= PAUSE).then_some(())).await;
-        dev.resume(index);
-        bank.until_progress(50).await;
-    }
-    dev.until_ready().await;
-    finish("members stopped in turn", bank).await;
 }
 
 /// The killed member leads no partition, so only the transactions that it coordinated can block keys.

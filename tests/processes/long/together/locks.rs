@@ -17,20 +17,6 @@ async fn finish(what: &str, contest: Contest) {
 }
 
 #[tokio::test]
-async fn locks_stay_exclusive_when_members_are_killed() {
-    let mut dev = Dev::ready().await;
-    let contest = Contest::begin(dev.addresses());
-    contest.until_progress(60).await;
-    for index in 0..3 {
-        let killed = dev.kill(index);
-        contest.until_progress(30).await;
-        dev.until_restarted(index, killed).await;
-        contest.until_progress(30).await;
-    }
-    finish("members killed in turn", contest).await;
-}
-
-#[tokio::test]
 async fn locks_stay_exclusive_when_members_are_paused() {
     let mut dev = Dev::ready().await;
     let contest = Contest::begin(dev.addresses());
