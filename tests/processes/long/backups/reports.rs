@@ -1,6 +1,6 @@
 //! The last backup and the last archived point, as `/v1/overview` and the metrics of the members show them.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use annulus_core::map::level::INSIGHT_LEVEL;
 use annulus_harness::{Http, Store, until};
@@ -49,11 +49,8 @@ async fn an_idle_store_shows_the_points_that_its_archive_has_stored() {
     drop(archiver);
     storage.server.set_faults(Faults::default());
     let stored = storage.json(None, "list URL --key-file key")["periods"][0]["to"].take();
-    let point = UNIX_EPOCH + Duration::from_millis(point_ms);
-    assert!(
-        point <= stored.as_str().unwrap().parse::<jiff::Timestamp>().unwrap().into(),
-        "{point_ms} is after {stored}"
-    );
+    let stored: jiff::Timestamp = stored.as_str().unwrap().parse().unwrap();
+    assert!(point_ms.cast_signed() <= stored.as_millisecond(), "{point_ms} is after {stored}");
 
     let _successor = storage.spawn(Some(&dev), ARCHIVE);
     assert_ne!(overview_from(&http, &address, now_ms()).await["last_backup"], backup);

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Lines, read_to_string};
 use std::process::ChildStdout;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use annulus_api::timeline::Revisions;
 use annulus_etcd_client::Channel;

@@ -5,6 +5,7 @@
 //! To replace a slow seed, increase it by one and rewrite the file.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs;
 use std::io::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
@@ -12,12 +13,14 @@ use std::sync::{Mutex, PoisonError};
 use annulus_core::bugs::{self, Bug};
 use annulus_simulator::error::RunError;
 use annulus_simulator::suite::{replay_command, run_seed};
-use annulus_simulator::{Profile, run};
+use annulus_simulator::{Profile, old_volume, run, standby};
 
 use crate::TRACES;
 
 /// Seeds within which each known bug must be caught.
 const BUG_SEEDS: u64 = 100;
+/// `cargo test` runs the seeds of the standby up to this one without a planted bug.
+const STANDBY_SEEDS: u64 = 40;
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds/planted_bugs.txt");
 
 /// Keeps parallel tests from reading or writing the table while one of them rewrites it.
@@ -45,6 +48,18 @@ fn is_caught(bug: Bug, profile: Profile) {
             format!("{name} is now caught by seed {seed}. Set ANNULUS_REWRITE=1 to record it, and skip this search.\n");
         io::stderr().write_all(note.as_bytes()).expect("standard error can be written");
     }
+}
+
+/// Enables the bug in another simulation, and asserts that a seed up to `last_seed` fails.
+fn is_caught_by<E: Display>(bug: Bug, last_seed: u64, failure_of: impl Fn(u64) -> Option<E>) {
+    bugs::plant(Some(bug));
+    let failure = (1..=last_seed).find_map(failure_of);
+    bugs::plant(None);
+    println!("{bug:?} was caught: {}", failure.expect("a seed fails"));
+}
+
+fn standby_failure(seed: u64) -> Option<impl Display> {
+    standby::run(seed, standby::Crashes::Random).err()
 }
 
 /// Runs a seed with the bug, and returns its failure.
@@ -418,7 +433,7 @@ fn a_recovery_that_drops_unapplied_entries_is_caught() {
 
 #[test]
 fn logs_that_are_not_compared_are_caught() {
-    crate::old_volume::is_caught(Bug::LogsNotCompared, 8);
+    is_caught_by(Bug::LogsNotCompared, 8, |seed| old_volume::run(seed).err());
 }
 
 #[test]
@@ -443,38 +458,39 @@ fn a_get_that_skips_a_run_is_caught() {
 
 #[test]
 fn a_record_of_an_earlier_run_is_caught() {
-    crate::standby::is_caught(Bug::StandbyAcceptsEarlierRun, crate::standby::SEEDS);
+    is_caught_by(Bug::StandbyAcceptsEarlierRun, STANDBY_SEEDS, standby_failure);
 }
 
 #[test]
 fn a_committed_point_that_is_taken_back_is_caught() {
-    crate::standby::is_caught(Bug::StandbyUndoesCommittedPoint, crate::standby::SEEDS);
+    is_caught_by(Bug::StandbyUndoesCommittedPoint, STANDBY_SEEDS, standby_failure);
 }
 
 #[test]
 fn a_promotion_with_a_part_of_a_point_is_caught() {
-    crate::standby::is_caught(Bug::PromotionKeepsPartOfPoint, crate::standby::SEEDS);
+    is_caught_by(Bug::PromotionKeepsPartOfPoint, STANDBY_SEEDS, standby_failure);
 }
 
 #[test]
 fn a_promotion_that_reuses_versions_is_caught() {
-    crate::standby::is_caught(Bug::PromotionReusesVersions, crate::standby::SEEDS);
+    is_caught_by(Bug::PromotionReusesVersions, STANDBY_SEEDS, standby_failure);
 }
 
 #[test]
 fn a_write_to_a_closed_store_is_caught() {
-    crate::standby::is_caught(Bug::ClosedStoreAppliesWrites, crate::standby::SEEDS);
+    is_caught_by(Bug::ClosedStoreAppliesWrites, STANDBY_SEEDS, standby_failure);
 }
 
 #[test]
 fn a_lock_that_a_closed_store_grants_is_caught() {
-    crate::standby::is_caught(Bug::ClosedStoreGrantsLocks, crate::standby::SEEDS);
+    is_caught_by(Bug::ClosedStoreGrantsLocks, STANDBY_SEEDS, standby_failure);
 }
 
 #[test]
 fn every_known_bug_has_a_test() {
     let source = include_str!("planted_bugs.rs");
     for (name, bug) in bugs::ALL {
-        assert!(source.contains(&format!("is_caught(Bug::{bug:?}, ")), "no test catches {name}");
+        let has_call = |function: &&str| source.contains(&format!("{function}(Bug::{bug:?}, "));
+        assert!(["is_caught", "is_caught_by"].iter().any(has_call), "no test catches {name}");
     }
 }

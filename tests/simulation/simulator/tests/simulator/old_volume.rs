@@ -1,6 +1,5 @@
 //! Runs in which a member returns with an old copy of its volume. `ANNULUS_FIRST_SEED` and `ANNULUS_SEEDS` choose the seeds.
 
-use annulus_core::bugs::{self, Bug};
 use annulus_simulator::{old_volume, seeds};
 
 const SEEDS: u64 = 8;
@@ -14,12 +13,4 @@ fn the_members_with_the_lost_writes_yield_and_the_others_agree() {
     };
     let yielded: usize = (first..first + seeds::from_env("ANNULUS_SEEDS").unwrap_or(SEEDS)).map(run).sum();
     assert!(yielded > 0, "no run has lost writes");
-}
-
-/// Enables the bug, and asserts that a seed up to `last_seed` fails.
-pub(crate) fn is_caught(bug: Bug, last_seed: u64) {
-    bugs::plant(Some(bug));
-    let failure = (1..=last_seed).find_map(|seed| old_volume::run(seed).err());
-    bugs::plant(None);
-    println!("{bug:?} was caught: {}", failure.expect("a seed fails"));
 }

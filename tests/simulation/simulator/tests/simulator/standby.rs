@@ -1,11 +1,10 @@
 //! Runs with a standby. `ANNULUS_FIRST_SEED` and `ANNULUS_SEEDS` choose the seeds.
 
-use annulus_core::bugs::{self, Bug};
 use annulus_simulator::seeds;
 use annulus_simulator::standby::{Counts, Crashes, run};
 
 /// The seeds up to this one pass without a planted bug.
-pub(crate) const SEEDS: u64 = 40;
+const SEEDS: u64 = 40;
 
 #[test]
 fn points_are_complete_and_switchovers_lose_nothing() {
@@ -36,12 +35,4 @@ fn a_coordinator_can_crash_before_each_command() {
         let crashed = run(seed, Crashes::At(number));
         assert_eq!(crashed.unwrap_or_else(|failure| panic!("seed {seed}, command {number}: {failure}")).crashes, 1);
     }
-}
-
-/// Enables the bug, and asserts that a seed up to `last_seed` fails.
-pub(crate) fn is_caught(bug: Bug, last_seed: u64) {
-    bugs::plant(Some(bug));
-    let failure = (1..=last_seed).find_map(|seed| run(seed, Crashes::Random).err());
-    bugs::plant(None);
-    println!("{bug:?} was caught: {}", failure.expect("a seed fails"));
 }
