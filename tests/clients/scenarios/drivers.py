@@ -51,8 +51,8 @@ WITHOUT_RUST = frozenset(COMMANDS) - {"rust"}
 
 
 def selected_clients() -> list[str]:
-    names = [name.strip() for name in (os.environ.get("ANNULUS_CLIENTS") or ",".join(COMMANDS)).split(",")]
-    assert set(names) <= set(COMMANDS), f"ANNULUS_CLIENTS has an unknown name: choose from {', '.join(COMMANDS)}"
+    names = [name.strip() for name in (os.environ.get("ANNULUS_LIBRARIES") or ",".join(COMMANDS)).split(",")]
+    assert set(names) <= set(COMMANDS), f"ANNULUS_LIBRARIES has an unknown name: choose from {', '.join(COMMANDS)}"
     return list(dict.fromkeys(names))
 
 

@@ -32,7 +32,7 @@ def store_program() -> Path:
 
 
 def environment(variables: Mapping[str, str]) -> dict[str, str]:
-    """Returns the environment of a child process. It inherits no settings: for a member, ANNULUS_CLIENTS has another meaning."""
+    """Returns the environment of a child process. It inherits no settings of the developer."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("ANNULUS_")}
     return {**inherited, "no_proxy": "*", "NO_PROXY": "*", **variables}
 

@@ -105,7 +105,7 @@ class ClientTests(unittest.TestCase):
         """Calls `use` for all selected clients at the same time, and reports each one as a subtest."""
         clients = [client for client in selected_clients() if client in self.clients]
         if not clients:
-            self.skipTest("the scenario is not for the clients of ANNULUS_CLIENTS")
+            self.skipTest("the scenario is not for the clients of ANNULUS_LIBRARIES")
         group = Group(len(clients))
 
         def run(client: str) -> None:

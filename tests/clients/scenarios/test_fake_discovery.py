@@ -153,9 +153,6 @@ class SlowMembers(FakeScenarios):
         given, *others = user.store().members
         given.answers = {"/v1/locks": HANG}
         client = user.connect(given.address)
-        # JavaScript fetches the ring only after a response.
-        if user.client == "javascript":
-            receivers(client)
         lock = client.lock(key_in(0), ttl_ms=LEASE_MS)
         until(
             "the client waits, and knows another member", lambda: given.requests("/v1/locks") and any(each.requests("/") for each in others)

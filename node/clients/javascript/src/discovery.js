@@ -98,6 +98,14 @@ export class Discovery {
     address.markDown();
   }
 
+  /**
+   * Fetches the ring if there is none. The first response starts that too, but a wait for a lock has none for a long time.
+   * @param {Address} address
+   */
+  fetchFirstRing(address) {
+    if (!this.#directory.ring) void this.#fetchRing(address);
+  }
+
   /** Starts the checks that are due. */
   checkAddresses() {
     const { addresses, ring } = this.#directory;

@@ -50,7 +50,9 @@ export class Router {
   choose({ request, failures }) {
     this.#discovery.checkAddresses();
     this.#readiness.probeUnready();
-    return this.#directory.choose(request.key, failures);
+    const address = this.#directory.choose(request.key, failures);
+    if (request.waiting?.().waitMs) this.#discovery.fetchFirstRing(address);
+    return address;
   }
 
   /**
