@@ -60,6 +60,7 @@ fn crates_have_the_version_but_the_client_keeps_its_own() {
         let expected = match package["name"].as_str() {
             Some("annulus-client") => "0.1.0",
             Some("protobuf-build") => "0.14.1",
+            Some("s3s-test") => "0.17.0",
             _ => VERSION,
         };
         assert_eq!(package["version"], expected, "{}", package["name"]);
