@@ -5,7 +5,7 @@ use crate::step::{Step, When};
 use crate::steps;
 
 /// A change of the checks themselves selects the whole gate.
-const CHECKS: [&str; 2] = [".ci", "tests/tools/check"];
+const CHECKS: [&str; 3] = [".cargo", ".ci", "tests/tools/check"];
 
 /// The arguments of `cargo xtest`.
 #[derive(Default)]

@@ -37,7 +37,7 @@ pub(super) const STEPS: &[Step] = &[
         name: "shellcheck",
         // Scripts have no common extension.
         when: Changed(&["charts", "tests"]),
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run .ci/timed .ci/tools charts/images \
+        command: "shellcheck .cargo/rustc-wrapper .ci/kind .ci/kubernetes .ci/run .ci/timed .ci/tools charts/images \
                   charts/release/debian/postinst charts/release/debian/postrm charts/release/debian/prerm \
                   charts/release/publish charts/train tests/clients/etcd/cluster tests/clients/etcd/programs \
                   tests/clients/etcd/run tests/kubernetes/release/emulated tests/processes/buckets \
