@@ -1,6 +1,6 @@
 //! Replaces the crate that the build script of s3s-fs calls.
 //!
-//! The original needs 30 further crates and a second Tokio, to record a git commit that the library does not use.
+//! The original compiles Tokio and other libraries a second time, to record a git commit that the library does not use.
 
 /// The interface for build scripts.
 pub mod build {

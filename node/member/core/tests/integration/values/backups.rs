@@ -28,7 +28,7 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
     vec((key(), option::of(content)).prop_map(|(key, content)| Record { key, content }), 0..4)
 }
 
-fn moment_command() -> impl Strategy<Value = moment::Command> {
+fn moment_command() -> BoxedStrategy<moment::Command> {
     let mark = |(id, after, max_moments, spare_bytes)| moment::Command::Mark { id, after, max_moments, spare_bytes };
     let settle = |(id, included, keep_ms)| moment::Command::Settle { id, included, keep_ms };
     prop_oneof![
@@ -37,9 +37,10 @@ fn moment_command() -> impl Strategy<Value = moment::Command> {
         (id(), number()).prop_map(|(id, keep_ms)| moment::Command::Keep { id, keep_ms }),
         id().prop_map(|id| moment::Command::End { id }),
     ]
+    .boxed()
 }
 
-fn restore_command() -> impl Strategy<Value = restore::Command> {
+fn restore_command() -> BoxedStrategy<restore::Command> {
     let begin = |(id, time_ms, version_base)| restore::Command::Begin { id, time_ms, version_base };
     prop_oneof![
         (number(), number(), number()).prop_map(begin),
@@ -47,17 +48,19 @@ fn restore_command() -> impl Strategy<Value = restore::Command> {
         (number(), number()).prop_map(|(id, version_base)| restore::Command::Finish { id, version_base }),
         Just(restore::Command::Cancel),
     ]
+    .boxed()
 }
 
-pub fn command() -> impl Strategy<Value = Command> {
+pub fn command() -> BoxedStrategy<Command> {
     prop_oneof![
         moment_command().prop_map(Command::Moment),
         restore_command().prop_map(Command::Restore),
         super::checks::command()
     ]
+    .boxed()
 }
 
-fn read() -> impl Strategy<Value = Read> {
+fn read() -> BoxedStrategy<Read> {
     let scan = (bytes(8), option::of(bytes(8)), 1..=MAX_SCAN_KEYS, any::<bool>());
     let scan =
         scan.prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, sizes: false, txns: None });
@@ -70,9 +73,10 @@ fn read() -> impl Strategy<Value = Read> {
         query().prop_map(Read::Keyspaces),
         id().prop_map(|id| Read::Tally { id }),
     ]
+    .boxed()
 }
 
-pub fn operation() -> impl Strategy<Value = Operation> {
+pub fn operation() -> BoxedStrategy<Operation> {
     let request = prop_oneof![
         1 => (id(), number()).prop_map(|(id, duration_us)| Request::Pause { id, duration_us }),
         1 => id().prop_map(|id| Request::Resume { id }),
@@ -85,6 +89,7 @@ pub fn operation() -> impl Strategy<Value = Operation> {
         1 => Just(Operation::ReadRestore),
         2 => super::checks::operation(),
     ]
+    .boxed()
 }
 
 fn moment() -> impl Strategy<Value = Moment> {
@@ -94,7 +99,7 @@ fn moment() -> impl Strategy<Value = Moment> {
     })
 }
 
-fn response() -> impl Strategy<Value = Response> {
+fn response() -> BoxedStrategy<Response> {
     let attempt = (txn_id(), any::<Option<u64>>(), participants());
     let attempt = attempt.prop_map(|(id, prepared, participants)| Attempt { id, prepared, participants });
     let plain = vec![Response::Done, Response::Interrupted, Response::TooMany, Response::Undecided, Response::Gone];
@@ -108,9 +113,10 @@ fn response() -> impl Strategy<Value = Response> {
         number().prop_map(|wait_us| Response::Throttled { wait_us }),
         option::of(super::checks::tally()).prop_map(Response::Tally),
     ]
+    .boxed()
 }
 
-pub fn reply() -> impl Strategy<Value = Reply> {
+pub fn reply() -> BoxedStrategy<Reply> {
     let stage = prop::sample::select(vec![Stage::None, Stage::Loading, Stage::Cancelling, Stage::Finished]);
     let status = (stage, any::<[u64; 5]>()).prop_map(|(stage, [id, time_ms, step, version_base, bytes])| Status {
         progress: Progress { stage, id, time_ms, step, version_base },
@@ -122,4 +128,5 @@ pub fn reply() -> impl Strategy<Value = Reply> {
         2 => super::checks::reply(),
         1 => Just(Reply::Refused(Refusal::Restoring)),
     ]
+    .boxed()
 }

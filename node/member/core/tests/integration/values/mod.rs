@@ -1,4 +1,6 @@
 //! Proptest strategies for every type that has a byte encoding.
+//!
+//! Large strategies are boxed. Without optimisation, they would overflow the stack of a test.
 
 pub mod backups;
 mod checks;
@@ -51,7 +53,7 @@ pub fn member() -> impl Strategy<Value = MemberId> + Clone {
     (1u64..).prop_map(|number| MemberId::new(number).expect("not 0"))
 }
 
-pub fn write() -> impl Strategy<Value = Write> {
+pub fn write() -> BoxedStrategy<Write> {
     let condition = prop_oneof![
         Just(Condition::Always),
         Just(Condition::Exists),
@@ -68,12 +70,12 @@ pub fn write() -> impl Strategy<Value = Write> {
         token,
         is_held,
     }));
-    (key(), condition, change, option::of((name, any::<u64>())), fence).prop_map(
-        |(key, condition, change, name, fence)| {
+    (key(), condition, change, option::of((name, any::<u64>())), fence)
+        .prop_map(|(key, condition, change, name, fence)| {
             let (idempotency_key, age_ms) = name.map_or((None, 0), |(name, age_ms)| (Some(name), age_ms));
             Write { key, condition, change, idempotency_key, age_ms, fence }
-        },
-    )
+        })
+        .boxed()
 }
 
 pub fn lock_name() -> impl Strategy<Value = lock::Name> + Clone {
@@ -84,7 +86,7 @@ fn mode() -> impl Strategy<Value = lock::Mode> {
     prop_oneof![Just(lock::Mode::Exclusive), Just(lock::Mode::Shared)]
 }
 
-pub fn lock_command() -> impl Strategy<Value = lock::Command> {
+pub fn lock_command() -> BoxedStrategy<lock::Command> {
     let text = || vec(any::<u8>(), 1..=lock::MAX_OWNER_BYTES).prop_map(Bytes::from);
     let ttl_ms = || lock::MIN_TTL_MS..=lock::MAX_TTL_MS;
     let acquire =
@@ -101,6 +103,7 @@ pub fn lock_command() -> impl Strategy<Value = lock::Command> {
         (lock_name(), any::<u64>()).prop_map(|(name, token)| lock::Command::Release { name, token }),
         (lock_name(), any::<[u64; 2]>()).prop_map(|(name, [token, asked])| lock::Command::Leave { name, token, asked }),
     ]
+    .boxed()
 }
 
 fn holder() -> impl Strategy<Value = lock::Holder> {
@@ -145,7 +148,7 @@ fn lock_view() -> impl Strategy<Value = lock::View> {
         .prop_map(|(name, holders, waiting, waiting_count)| lock::View { name, holders, waiting, waiting_count })
 }
 
-pub fn entry() -> impl Strategy<Value = Entry> {
+pub fn entry() -> BoxedStrategy<Entry> {
     let command = prop_oneof![
         4 => write().prop_map(Command::Write),
         2 => vec(write(), 0..4).prop_map(Command::Writes),
@@ -168,14 +171,14 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         Just(Rules::Fourth),
         Just(Rules::Fifth)
     ];
-    (any::<u64>(), rules, command).prop_map(|(clock_ms, rules, command)| Entry { clock_ms, rules, command })
+    (any::<u64>(), rules, command).prop_map(|(clock_ms, rules, command)| Entry { clock_ms, rules, command }).boxed()
 }
 
 fn consistency() -> impl Strategy<Value = Consistency> {
     prop_oneof![Just(Consistency::Linearizable), Just(Consistency::Quorum), Just(Consistency::Stale)]
 }
 
-fn operation() -> impl Strategy<Value = Operation> {
+fn operation() -> BoxedStrategy<Operation> {
     let scan = || {
         (bytes(8), option::of(bytes(8)), 1..=MAX_SCAN_KEYS, any::<bool>())
             .prop_map(|(prefix, after, limit, values)| Scan { prefix, after, limit, values, sizes: false, txns: None })
@@ -207,9 +210,10 @@ fn operation() -> impl Strategy<Value = Operation> {
         backups::operation(),
         keyspaces::request().prop_map(Operation::Keyspace),
     ]
+    .boxed()
 }
 
-pub fn outcome() -> impl Strategy<Value = Outcome> {
+pub fn outcome() -> BoxedStrategy<Outcome> {
     prop_oneof![
         any::<(u64, bool, Option<u64>)>().prop_map(|(version, created, ttl_ms)| Outcome::Written {
             version,
@@ -225,9 +229,10 @@ pub fn outcome() -> impl Strategy<Value = Outcome> {
         Just(Outcome::Blocked),
         Just(Outcome::Forgotten),
     ]
+    .boxed()
 }
 
-fn reply() -> impl Strategy<Value = Reply> {
+fn reply() -> BoxedStrategy<Reply> {
     let item = || (any::<u64>(), bytes(20)).prop_map(|(version, value)| Item { version, value, ttl_ms: None });
     let timed_item = || (item(), any::<Option<u64>>()).prop_map(|(item, ttl_ms)| Item { ttl_ms, ..item });
     let page = (vec((bytes(8), timed_item()), 0..4), any::<bool>(), option::of(txn_report()))
@@ -273,6 +278,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         any::<u64>().prop_map(policy::Outcome::StaleFence).prop_map(Reply::PolicyReplaced),
         proptest::sample::select(&UnknownCause::ALL[..]).prop_map(Reply::OutcomeUnknown),
     ]
+    .boxed()
 }
 
 pub fn position() -> impl Strategy<Value = LogPosition> {
@@ -337,7 +343,7 @@ fn raft_message() -> impl Strategy<Value = Message> {
     )
 }
 
-pub fn peer_message() -> impl Strategy<Value = PeerMessage> {
+pub fn peer_message() -> BoxedStrategy<PeerMessage> {
     let stream = || {
         (any::<u64>(), position(), any::<u32>()).prop_map(|(term, position, attempt)| Stream {
             term,
@@ -356,10 +362,10 @@ pub fn peer_message() -> impl Strategy<Value = PeerMessage> {
     1 => any::<(u64, bool)>().prop_map(|(index, has_majority)| Body::Diverged { index, has_majority }),
     1 => checks::message(),
         ];
-    (any::<u32>(), body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
+    (any::<u32>(), body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body }).boxed()
 }
 
-pub fn item() -> impl Strategy<Value = FrameItem> {
+pub fn item() -> BoxedStrategy<FrameItem> {
     let hello = (any::<[u8; 16]>(), member(), member(), any::<u64>()).prop_map(|(cluster, from, to, epoch)| Hello {
         cluster: ClusterId(cluster),
         from,
@@ -385,6 +391,7 @@ pub fn item() -> impl Strategy<Value = FrameItem> {
         1 => (ticket(), any::<u32>())
             .prop_map(|(ticket, group)| FrameItem::Cancel { ticket, group: GroupId(group) }),
     ]
+    .boxed()
 }
 
 fn ticket() -> impl Strategy<Value = Ticket> {
@@ -482,7 +489,7 @@ fn groups() -> impl Strategy<Value = Vec<GroupId>> {
     vec(any::<u32>().prop_map(GroupId), 0..4)
 }
 
-pub fn intent() -> impl Strategy<Value = Intent> {
+pub fn intent() -> BoxedStrategy<Intent> {
     let desired = (member(), any::<u32>(), vec(text(), 5)).prop_map(|(id, weight, texts)| {
         let [name, zone, client_address, peer_address, admin_address] = texts.try_into().expect("five");
         Desired { id, name, zone, weight, client_address, peer_address, admin_address }
@@ -494,7 +501,9 @@ pub fn intent() -> impl Strategy<Value = Intent> {
         member().prop_map(MapCommand::Remove),
         (1..=MAX_REPLICATION_FACTOR).prop_map(MapCommand::ReplicationFactor),
     ];
-    (any::<(u64, Option<u64>)>(), command).prop_map(|((fence, epoch), command)| Intent { fence, epoch, command })
+    (any::<(u64, Option<u64>)>(), command)
+        .prop_map(|((fence, epoch), command)| Intent { fence, epoch, command })
+        .boxed()
 }
 
 fn changed() -> impl Strategy<Value = Changed> {
@@ -642,12 +651,13 @@ pub fn map_change() -> impl Strategy<Value = MapChange> {
     })
 }
 
-pub fn map_entry() -> impl Strategy<Value = MapEntry> {
+pub fn map_entry() -> BoxedStrategy<MapEntry> {
     prop_oneof![
         map_change().prop_map(MapEntry::Change),
         configure().prop_map(MapEntry::Configure),
         policy_replace().prop_map(MapEntry::Policy)
     ]
+    .boxed()
 }
 
 fn policy_record() -> impl Strategy<Value = policy::Record> {

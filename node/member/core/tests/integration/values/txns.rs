@@ -29,7 +29,7 @@ fn decision() -> impl Strategy<Value = txn::Decision> {
     prop_oneof![Just(txn::Decision::Then), Just(txn::Decision::Otherwise), Just(txn::Decision::Abort)]
 }
 
-fn part() -> impl Strategy<Value = txn::Part> {
+fn part() -> BoxedStrategy<txn::Part> {
     let check = prop_oneof![
         any::<u64>().prop_map(txn::Check::Version),
         any::<bool>().prop_map(txn::Check::Exists),
@@ -57,6 +57,7 @@ fn part() -> impl Strategy<Value = txn::Part> {
     }));
     (vec(condition, 0..3), vec(held, 0..3), vec(action(), 0..3), vec(action(), 0..3), fence)
         .prop_map(|(conditions, locks, then, otherwise, fence)| txn::Part { conditions, locks, then, otherwise, fence })
+        .boxed()
 }
 
 pub fn finish_step() -> impl Strategy<Value = txn::FinishStep> {
@@ -68,7 +69,7 @@ pub fn finish_step() -> impl Strategy<Value = txn::FinishStep> {
     ]
 }
 
-pub fn txn_command() -> impl Strategy<Value = txn::Command> {
+pub fn txn_command() -> BoxedStrategy<txn::Command> {
     let prepare = (txn_id(), any::<(u64, [u8; 32], u32, (bool, bool))>(), participants(), part()).prop_map(
         |(id, (priority, digest, anchor, (without_else, is_patient)), participants, part)| {
             let anchor = PartitionId(anchor);
@@ -85,6 +86,7 @@ pub fn txn_command() -> impl Strategy<Value = txn::Command> {
         txn_id().prop_map(txn::Command::Probe),
         vec(finish_step(), 0..3).prop_map(txn::Command::Finish),
     ]
+    .boxed()
 }
 
 fn dones() -> impl Strategy<Value = Vec<txn::Done>> {
@@ -107,7 +109,7 @@ fn failed() -> impl Strategy<Value = txn::FailedConditions> {
     prop_oneof![Just([0; 2]), any::<[u64; 2]>()].prop_map(txn::FailedConditions)
 }
 
-pub fn txn_outcome() -> impl Strategy<Value = txn::Outcome> {
+pub fn txn_outcome() -> BoxedStrategy<txn::Outcome> {
     let settled = prop_oneof![
         decision().prop_map(txn::FinishResult::Decided),
         (txn_id(), option::of(decision())).prop_map(|(id, decision)| txn::FinishResult::Other { id, decision }),
@@ -136,6 +138,7 @@ pub fn txn_outcome() -> impl Strategy<Value = txn::Outcome> {
         Just(txn::Outcome::NotANumber),
         vec(settled, 0..3).prop_map(txn::Outcome::Finish),
     ]
+    .boxed()
 }
 
 pub fn txn_view() -> impl Strategy<Value = txn::View> {
