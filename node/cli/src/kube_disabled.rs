@@ -9,7 +9,9 @@ use args::Kube;
 #[expect(clippy::unused_async, reason = "the same signature as in the build with the feature")]
 pub(crate) async fn run(_: Kube) -> Result<(), Failure> {
     Err(Failure::Usage(
-        "this build has no Kubernetes commands; build them with `cargo build --release --package annulus`".to_owned(),
+        "this build has no Kubernetes commands; run `cargo build --release --package annulus`, and use \
+         target/release/annulus"
+            .to_owned(),
     ))
 }
 
@@ -20,13 +22,14 @@ pub(crate) mod args {
 
     /// Any arguments, because the build with the feature may accept them.
     #[derive(Debug, Args)]
+    #[command(disable_help_flag = true)]
     pub(crate) struct Kube {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
         arguments: Vec<OsString>,
     }
 
     #[derive(Debug, Parser)]
-    #[command(name = "kubectl annulus", disable_help_flag = true)]
+    #[command(name = "kubectl annulus")]
     pub(crate) struct Plugin {
         #[command(flatten)]
         pub(crate) kube: Kube,

@@ -56,7 +56,8 @@ use tls::Tls;
 /// The first member's client port in a new store.
 const CLIENT_PORT: u16 = 7070;
 const OPEN_NOTE: &str = "The store is open to all clients on this machine: access rules apply only with --tls.";
-const SLOW_BUILD_NOTE: &str = "This build is not for benchmarks: it is only partly optimised. `cargo build --release --package annulus` builds one.\n";
+const SLOW_BUILD_NOTE: &str = "This build is not for benchmarks: it is only partly optimised.\n\
+    For full speed, run `cargo build --release --package annulus`, and use target/release/annulus.\n";
 
 /// Runs a store until Ctrl-C or SIGTERM.
 pub async fn run(arguments: args::Dev) -> Result<(), Failure> {

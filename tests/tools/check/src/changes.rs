@@ -15,7 +15,12 @@ impl Changes {
     /// branch, returns those since the last release.
     pub(crate) fn since(commit: &str, root: &Path) -> Result<Self, String> {
         let of_release = || Self::of(output(&["tests/upgrade/released", "commit"], root)?.trim(), root);
-        let changes = Self::of(commit, root).filter(|changes| !changes.paths.is_empty()).or_else(of_release);
+        let changes = Self::of(commit, root);
+        if changes.is_none() {
+            // Not an error: the first push of a branch has no earlier commit.
+            eprintln!("this clone has no commit `{commit}`, so the changes since the last release count");
+        }
+        let changes = changes.filter(|changes| !changes.paths.is_empty()).or_else(of_release);
         changes.ok_or_else(|| "the changed paths are unknown; `tests/upgrade/released commit` shows the cause".into())
     }
 

@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 fn dispatch(arguments: &[String], root: &Path) -> Result<bool, Box<dyn Error>> {
     match arguments.first().map(String::as_str) {
         Some("crate") => return Err(one_crate::test(root, &arguments[1..]).into()),
-        Some("--help" | "-h") => print!("{}", selection::help()),
+        _ if arguments.iter().any(|word| word == "--help" || word == "-h") => print!("{}", selection::help()),
         // These two are for `.ci/run`, which calls `cargo test` itself.
         Some("--build") => return Ok(Run::new(root)?.build_tests()),
         Some("--slowest") => print!("{}", timings::slowest_tests(&io::read_to_string(io::stdin())?)),

@@ -1,5 +1,6 @@
 //! Finds the packages of the workspace in the output of `cargo tree --prefix none`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// A package of the workspace.
@@ -16,5 +17,7 @@ pub(crate) fn parse<'a>(tree: &'a str, root: &Path) -> Vec<Member<'a>> {
         let (package, rest) = line.split_once(&start)?;
         Some(Member { name: package.split(' ').next()?, folder: rest.split(')').next()? })
     };
-    tree.lines().filter_map(parse_line).collect()
+    // A package that replaces a dependency is listed twice.
+    let by_folder: BTreeMap<&str, Member> = tree.lines().filter_map(parse_line).map(|it| (it.folder, it)).collect();
+    by_folder.into_values().collect()
 }

@@ -36,6 +36,10 @@ impl Selection {
                 _ => selection.named.push(known(argument)?),
             }
         }
+        if [selection.all, selection.since.is_some(), !selection.named.is_empty()].map(u8::from).iter().sum::<u8>() > 1
+        {
+            return Err("--all, --since and the names of steps exclude each other".to_owned());
+        }
         Ok(selection)
     }
 
@@ -60,7 +64,7 @@ impl Selection {
 fn known(name: String) -> Result<String, String> {
     match steps::all().any(|step| step.has_name(&name)) {
         true => Ok(name),
-        false => Err(format!("{}\nthere is no step or option `{name}`", help())),
+        false => Err(format!("there is no step or option `{name}`; `cargo xtest --help` lists them")),
     }
 }
 
@@ -73,6 +77,7 @@ pub(crate) fn help() -> String {
                     --continue           leaves out the steps that have passed here with the same files\n\
                     --except NAME        leaves out a step\n\
                     --list               only prints the selected steps\n\n\
+                    tests/README.md describes the steps. Their logs are in target/check.\n\
                     A step fails if a tool is missing. `eval \"$(.ci/tools)\"` installs the tools.\n\n"
         .to_owned();
     for step in steps::all() {
@@ -126,8 +131,10 @@ mod tests {
         assert_eq!(select("--except", &[]).unwrap_err(), "--except needs the name of a step");
         for unknown in ["clipy", "kin", "--changed"] {
             let error = select(unknown, &[]).unwrap_err();
-            assert!(error.ends_with(&format!("\nthere is no step or option `{unknown}`")), "{error}");
-            assert!(error.contains("  clippy "), "{error}");
+            assert_eq!(error, format!("there is no step or option `{unknown}`; `cargo xtest --help` lists them"));
+        }
+        for arguments in ["--all fmt", "--since main fmt", "--all --since main"] {
+            assert!(select(arguments, &[]).unwrap_err().ends_with("exclude each other"), "{arguments}");
         }
     }
 }
