@@ -56,7 +56,7 @@ fn number() -> impl Strategy<Value = u64> {
     prop_oneof![20 => 0u64..7, 1 => Just(u64::MAX), 1 => Just(1 << 61), 1 => any::<u64>()]
 }
 
-fn log_entries() -> impl Strategy<Value = Vec<LogEntry>> {
+fn log_entries() -> BoxedStrategy<Vec<LogEntry>> {
     let small = || (1u64..6).prop_map(|number| MemberId::new(number).expect("not 0"));
     let configure = || {
         let step = values::configure_among(small());
@@ -89,10 +89,10 @@ fn log_entries() -> impl Strategy<Value = Vec<LogEntry>> {
         let entries = entries.into_iter();
         entries.map(|(index, term, data)| LogEntry { index, term, data, ..LogEntry::default() }).collect()
     });
-    prop_oneof![3 => follow_on, 1 => any]
+    prop_oneof![3 => follow_on, 1 => any].boxed()
 }
 
-fn raft_message() -> impl Strategy<Value = Message> {
+fn raft_message() -> BoxedStrategy<Message> {
     let context = prop_oneof![
         Just(Bytes::new()),
         Just(Bytes::from_static(raft::CAMPAIGN_TRANSFER)),
@@ -100,25 +100,27 @@ fn raft_message() -> impl Strategy<Value = Message> {
     ];
     let numbers = (number(), number(), number(), number(), number(), number());
     let request = prop_oneof![9 => Just(0), 1 => number()];
-    (values::kind(), numbers, request, any::<bool>(), log_entries(), context).prop_map(
-        |(kind, (term, log_term, index, commit, commit_term, hint), request, reject, mut entries, context)| {
-            // Often the entries are those after the index.
-            if log_term % 2 == 0 {
-                entries.iter_mut().zip(1..).for_each(|(entry, offset)| entry.index = index.wrapping_add(offset));
-            }
-            let mut message = Message { term, log_term, index, commit, commit_term, ..Message::default() };
-            message.set_msg_type(kind);
-            message.reject_hint = hint;
-            message.request_snapshot = request;
-            message.reject = reject;
-            message.entries = entries.into();
-            message.context = context;
-            message
-        },
-    )
+    (values::kind(), numbers, request, any::<bool>(), log_entries(), context)
+        .prop_map(
+            |(kind, (term, log_term, index, commit, commit_term, hint), request, reject, mut entries, context)| {
+                // Often the entries are those after the index.
+                if log_term % 2 == 0 {
+                    entries.iter_mut().zip(1..).for_each(|(entry, offset)| entry.index = index.wrapping_add(offset));
+                }
+                let mut message = Message { term, log_term, index, commit, commit_term, ..Message::default() };
+                message.set_msg_type(kind);
+                message.reject_hint = hint;
+                message.request_snapshot = request;
+                message.reject = reject;
+                message.entries = entries.into();
+                message.context = context;
+                message
+            },
+        )
+        .boxed()
 }
 
-fn peer_message() -> impl Strategy<Value = PeerMessage> {
+fn peer_message() -> BoxedStrategy<PeerMessage> {
     let stream = || {
         (number(), number(), number(), 0u32..2).prop_map(|(term, index, at, attempt)| Stream {
             term,
@@ -150,11 +152,11 @@ fn peer_message() -> impl Strategy<Value = PeerMessage> {
     1 => values::report().prop_map(Body::Report),
             2 => report().prop_map(Body::Report),
         ];
-    (0u32..3, body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
+    (0u32..3, body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body }).boxed()
 }
 
 /// A report that roughly matches the map.
-fn report() -> impl Strategy<Value = Report> {
+fn report() -> BoxedStrategy<Report> {
     let ids = || vec(1u64..6, 0..5);
     let configuration = (ids(), ids(), vec(1u64..6, 0..2), 0u64..5);
     let configuration = configuration.prop_map(|(voters, voters_outgoing, learners, epoch)| {
@@ -171,7 +173,7 @@ fn report() -> impl Strategy<Value = Report> {
         bytes: term,
         sent: Some(term),
     });
-    (number(), vec(group, 0..3)).prop_map(|(epoch, groups)| Report { epoch, groups, usage: None })
+    (number(), vec(group, 0..3)).prop_map(|(epoch, groups)| Report { epoch, groups, usage: None }).boxed()
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -192,7 +194,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-fn command() -> impl Strategy<Value = map::Command> {
+fn command() -> BoxedStrategy<map::Command> {
     let one = || (1u64..6).prop_map(|id| MemberId::new(id).expect("not 0"));
     let members = prop::collection::btree_set(1u64..6, 1..6).prop_map(|ids| {
         let desired = ids.into_iter().map(|number| Desired {
@@ -212,6 +214,7 @@ fn command() -> impl Strategy<Value = map::Command> {
         1 => one().prop_map(map::Command::Undrain),
         1 => one().prop_map(map::Command::Remove),
     ]
+    .boxed()
 }
 
 fn map(members: u64) -> Map {

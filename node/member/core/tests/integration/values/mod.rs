@@ -320,27 +320,29 @@ pub fn kind() -> impl Strategy<Value = MessageType> {
     ])
 }
 
-fn raft_message() -> impl Strategy<Value = Message> {
+fn raft_message() -> BoxedStrategy<Message> {
     let numbers = any::<([u64; 4], [u64; 3], i64)>();
-    (kind(), numbers, any::<bool>(), vec(log_entry(), 0..4), bytes(9)).prop_map(
-        |(
-            kind,
-            ([term, log_term, index, commit], [commit_term, request, hint], priority),
-            reject,
-            entries,
-            context,
-        )| {
-            let mut message = Message { term, log_term, index, commit, commit_term, ..Message::default() };
-            message.set_msg_type(kind);
-            message.request_snapshot = request;
-            message.reject_hint = hint;
-            message.priority = priority;
-            message.reject = reject;
-            message.entries = entries.into();
-            message.context = context;
-            message
-        },
-    )
+    (kind(), numbers, any::<bool>(), vec(log_entry(), 0..4), bytes(9))
+        .prop_map(
+            |(
+                kind,
+                ([term, log_term, index, commit], [commit_term, request, hint], priority),
+                reject,
+                entries,
+                context,
+            )| {
+                let mut message = Message { term, log_term, index, commit, commit_term, ..Message::default() };
+                message.set_msg_type(kind);
+                message.request_snapshot = request;
+                message.reject_hint = hint;
+                message.priority = priority;
+                message.reject = reject;
+                message.entries = entries.into();
+                message.context = context;
+                message
+            },
+        )
+        .boxed()
 }
 
 pub fn peer_message() -> BoxedStrategy<PeerMessage> {
@@ -464,7 +466,7 @@ pub fn configure_among(member: impl Strategy<Value = MemberId> + Clone) -> impl 
     (any::<u64>(), step).prop_map(|(epoch, step)| Configure { epoch, step })
 }
 
-pub fn report() -> impl Strategy<Value = Report> {
+pub fn report() -> BoxedStrategy<Report> {
     let numbers = any::<(u32, u64, u64, Option<u64>)>();
     let group = (numbers, configuration(), vec(member(), 0..3));
     let group = group.prop_map(|((group, term, bytes, sent), configuration, behind)| GroupReport {
@@ -478,7 +480,7 @@ pub fn report() -> impl Strategy<Value = Report> {
     let disk = any::<[u64; 2]>().prop_map(|[free_bytes, total_bytes]| Disk { free_bytes, total_bytes });
     let usage = (option::of(disk), vec((any::<u32>().prop_map(GroupId), any::<u64>()), 0..3));
     let usage = option::of(usage.prop_map(|(disk, keyspace_bytes)| Usage { disk, keyspace_bytes }));
-    (any::<u64>(), vec(group, 0..4), usage).prop_map(|(epoch, groups, usage)| Report { epoch, groups, usage })
+    (any::<u64>(), vec(group, 0..4), usage).prop_map(|(epoch, groups, usage)| Report { epoch, groups, usage }).boxed()
 }
 
 fn text() -> impl Strategy<Value = String> {
@@ -531,7 +533,7 @@ fn map_refusal() -> impl Strategy<Value = map::Refusal> {
     ]
 }
 
-fn plan() -> impl Strategy<Value = Plan> {
+fn plan() -> BoxedStrategy<Plan> {
     let step = prop::sample::select(vec![
         PlanStep::Waiting,
         PlanStep::Adding,
@@ -558,10 +560,12 @@ fn plan() -> impl Strategy<Value = Plan> {
     let heard = (member(), any::<(Option<u64>, u64, u32)>())
         .prop_map(|(member, (ago_ms, epoch, leads))| MemberStatus { member, ago_ms, epoch, leads });
     let numbers = any::<(u64, bool, u32, u32, u64, u64)>();
-    (numbers, vec(planned, 0..4), vec(heard, 0..4)).prop_map(|(numbers, moves, members)| {
-        let (epoch, settled, moves_left, moves_under_way, bytes_left, bytes_per_second) = numbers;
-        Plan { epoch, settled, moves_left, moves_under_way, bytes_left, bytes_per_second, moves, members }
-    })
+    (numbers, vec(planned, 0..4), vec(heard, 0..4))
+        .prop_map(|(numbers, moves, members)| {
+            let (epoch, settled, moves_left, moves_under_way, bytes_left, bytes_per_second) = numbers;
+            Plan { epoch, settled, moves_left, moves_under_way, bytes_left, bytes_per_second, moves, members }
+        })
+        .boxed()
 }
 
 fn reason() -> impl Strategy<Value = Reason> {
@@ -611,7 +615,7 @@ fn state() -> impl Strategy<Value = MemberState> {
     prop::sample::select(vec![Joining, Active, Leaving, Draining])
 }
 
-pub fn map_change() -> impl Strategy<Value = MapChange> {
+pub fn map_change() -> BoxedStrategy<MapChange> {
     let members = (member(), any::<u32>(), state(), vec(text(), 5)).prop_map(|(id, weight, state, texts)| {
         let [name, zone, client_address, peer_address, admin_address] = texts.try_into().expect("five");
         Member { id, name, zone, weight, state, client_address, peer_address, admin_address }
@@ -627,28 +631,30 @@ pub fn map_change() -> impl Strategy<Value = MapChange> {
         vec((any::<u32>().prop_map(GroupId), option::of(moving())), 0..3),
     );
     let factor = option::of(1..=MAX_REPLICATION_FACTOR);
-    (any::<[u64; 3]>(), reason(), factor, lists).prop_map(|([base, at_ms, fence], reason, factor, lists)| {
-        let (members, assignments, map_voters, targets, map_target, moves) = lists;
-        let level = match &reason {
-            Reason::Level(level) => Some(*level),
-            _ => None,
-        };
-        MapChange {
-            base,
-            at_ms,
-            reason,
-            fence,
-            level,
-            // No change does both.
-            replication_factor: factor.filter(|_| level.is_none()),
-            members,
-            assignments,
-            map_voters,
-            targets,
-            map_target,
-            moves,
-        }
-    })
+    (any::<[u64; 3]>(), reason(), factor, lists)
+        .prop_map(|([base, at_ms, fence], reason, factor, lists)| {
+            let (members, assignments, map_voters, targets, map_target, moves) = lists;
+            let level = match &reason {
+                Reason::Level(level) => Some(*level),
+                _ => None,
+            };
+            MapChange {
+                base,
+                at_ms,
+                reason,
+                fence,
+                level,
+                // No change does both.
+                replication_factor: factor.filter(|_| level.is_none()),
+                members,
+                assignments,
+                map_voters,
+                targets,
+                map_target,
+                moves,
+            }
+        })
+        .boxed()
 }
 
 pub fn map_entry() -> BoxedStrategy<MapEntry> {
@@ -673,7 +679,7 @@ fn policy_replace() -> impl Strategy<Value = policy::Replace> {
 }
 
 /// An initial map, or a map with membership changes and moves in progress.
-pub fn map() -> impl Strategy<Value = Map> {
+pub fn map() -> BoxedStrategy<Map> {
     let member = (1u32..1000, state(), "[a-z]{0,4}");
     let first = (vec(member, 1..6), 0u32..5, 1usize..4, any::<[u8; 16]>());
     let first = first.prop_map(|(members, partitions, factor, cluster)| {
@@ -690,8 +696,8 @@ pub fn map() -> impl Strategy<Value = Map> {
         });
         Map::bootstrap(ClusterId(cluster), 1 << partitions, factor, members.collect()).expect("valid members")
     });
-    (first, any::<(u64, u64, bool)>(), 0..=SUPPORTED, vec((any::<u32>(), any::<bool>(), any::<u64>()), 0..4)).prop_map(
-        |(mut map, (epoch, fence, grows), level, moves)| {
+    (first, any::<(u64, u64, bool)>(), 0..=SUPPORTED, vec((any::<u32>(), any::<bool>(), any::<u64>()), 0..4))
+        .prop_map(|(mut map, (epoch, fence, grows), level, moves)| {
             map.epoch = epoch.max(1);
             map.level = level;
             map.fence = fence;
@@ -709,6 +715,6 @@ pub fn map() -> impl Strategy<Value = Map> {
                 map.map_target = map.members.iter().map(|member| member.id).take(5).collect();
             }
             map
-        },
-    )
+        })
+        .boxed()
 }
