@@ -50,6 +50,7 @@ export class Health {
   monitor(address, abandon) {
     let isOver = false;
     const check = async () => {
+      this.#discovery.fetchFirstRing(address);
       this.#discovery.checkAddresses();
       const isFrozen = await this.check(address);
       if (isOver) return;

@@ -50,9 +50,7 @@ export class Router {
   choose({ request, failures }) {
     this.#discovery.checkAddresses();
     this.#readiness.probeUnready();
-    const address = this.#directory.choose(request.key, failures);
-    if (request.waiting?.().waitMs) this.#discovery.fetchFirstRing(address);
-    return address;
+    return this.#directory.choose(request.key, failures);
   }
 
   /**

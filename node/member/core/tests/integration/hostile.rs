@@ -52,8 +52,8 @@ enum Event {
 }
 
 /// Mostly small numbers, sometimes extreme ones.
-fn number() -> impl Strategy<Value = u64> {
-    prop_oneof![20 => 0u64..7, 1 => Just(u64::MAX), 1 => Just(1 << 61), 1 => any::<u64>()]
+fn number() -> BoxedStrategy<u64> {
+    prop_oneof![20 => 0u64..7, 1 => Just(u64::MAX), 1 => Just(1 << 61), 1 => any::<u64>()].boxed()
 }
 
 fn log_entries() -> BoxedStrategy<Vec<LogEntry>> {
