@@ -36,6 +36,11 @@ export declare class Discovery {
      * @param {Address} address
      */
     noteFailure(address: Address): void;
+    /**
+     * Fetches the ring if there is none. The first response starts that too, but a wait for a lock has none for a long time.
+     * @param {Address} address
+     */
+    fetchFirstRing(address: Address): void;
     /** Starts the checks that are due. */
     checkAddresses(): void;
 }

@@ -27,7 +27,7 @@ export declare class Item {
     get text(): string;
 }
 /** Decodes UTF-8, and throws a `TypeError` for other bytes. */
-export declare const strictly: import("util").TextDecoder;
+export declare const strictly: import("node:util").TextDecoder;
 /**
  * Returns the bytes of a key or value.
  * @param {Data} data
