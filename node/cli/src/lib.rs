@@ -1,6 +1,6 @@
 //! The commands of the `annulus` binary. docs/cli.md lists its commands.
 //!
-//! [`args`] defines the arguments and help texts, and [`run`] dispatches each command to its module or crate. Installed as
+//! `args` defines the arguments and help texts, and `run` dispatches each command to its module or crate. Installed as
 //! `kubectl-annulus`, the binary is a kubectl plugin with the subcommands of `annulus kube`.
 //!
 //! Results go to stdout. Progress, warnings and errors go to stderr. [`annulus_command::exit`] defines the exit codes.
