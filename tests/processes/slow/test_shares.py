@@ -58,7 +58,7 @@ class Shares(unittest.TestCase):
         leader, follower, _ = self.enterContext(annulus())
         for batch in range(LONG_RANGE_BATCHES):
             leader.send("POST /v3/kv/txn", {"success": puts(batch)}, timeout_s=10)
-        # A request is rejected after a wait of 2 s. Even a fast machine must serve only a small part of the clients in that time.
+        # A request is rejected after it has waited for 2 s. With 16 counts in each, most requests wait that long, also on a fast machine.
         statuses = overload([follower], lambda _: ("POST /v3/kv/txn", {"success": [COUNT] * 16}), 2 * CLIENTS, 2 * LOAD_S)
         self.assertEqual(set(statuses), {HTTPStatus.OK, HTTPStatus.TOO_MANY_REQUESTS})
         self.assertGreater(statuses[HTTPStatus.TOO_MANY_REQUESTS], 4 * CLIENTS)
