@@ -1,6 +1,7 @@
 """A tab of Chromium, which a test uses with the mouse and the keyboard."""
 
 import json
+import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from typing import Any
@@ -8,6 +9,7 @@ from typing import Any
 from devtools import Browser
 from shared import until
 
+QUIET_SECONDS = 1.0
 KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, "ArrowLeft": 37, "ArrowRight": 39, "/": 191}
 
 # Finds a visible control by its text or its label. While a dialog is open, only its controls can be used.
@@ -27,6 +29,7 @@ class Tab:
         self.statuses: list[int] = []
         # Exceptions, messages in the browser's console, and violations of the content security policy
         self.errors: list[str] = []
+        self._open_requests: set[str] = set()
         self._browser = browser
         self._mocks: dict[str, Callable[[], object]] = {}
         self._context = browser.call("Target.createBrowserContext")["browserContextId"]
@@ -49,6 +52,9 @@ class Tab:
     def _receive(self, event: str, data: Any) -> None:
         if event == "Network.requestWillBeSent":
             self.requests.append(data["request"]["url"])
+            self._open_requests.add(data["requestId"])
+        elif event in ("Network.loadingFinished", "Network.loadingFailed"):
+            self._open_requests.discard(data["requestId"])
         elif event == "Network.responseReceivedExtraInfo":
             self.statuses.append(data["statusCode"])
         elif event in ("Runtime.exceptionThrown", "Runtime.consoleAPICalled"):
@@ -86,6 +92,18 @@ class Tab:
         window = self._browser.call("Browser.getWindowForTarget", targetId=self._target)["windowId"]
         self._browser.call("Browser.setWindowBounds", windowId=window, bounds={"windowState": "minimized" if is_hidden else "normal"})
         until("the visibility has changed", lambda: self.evaluate("document.hidden") == is_hidden)
+
+    def wait_until_quiet(self) -> None:
+        """Waits until no request is open, and none follows."""
+
+        def is_quiet() -> bool:
+            sent, was_idle = len(self.requests), not self._open_requests
+            time.sleep(QUIET_SECONDS)
+            # The page has reported its earlier requests when it responds.
+            self.evaluate("0")
+            return was_idle and len(self.requests) == sent
+
+        self.wait("all requests have ended", is_quiet)
 
     def screenshot(self) -> bytes:
         return b64decode(self.call("Page.captureScreenshot")["data"])

@@ -87,6 +87,8 @@ class Page(ConsoleCase):
         self.tab.see("No key has this prefix")
         self.tab.see("Live", ".badge")
         self.tab.set_hidden(True)
+        # A load that has begun may need further requests.
+        self.tab.wait_until_quiet()
         sent = len(self.tab.requests)
         self.put("hidden/key", b"")
         throughout("the tab sends no request", lambda: len(self.tab.requests) == sent, seconds=6)

@@ -1,4 +1,4 @@
-// Keeps data current while a part of the page needs it. Nothing is requested while the tab is hidden.
+// Keeps data current while a part of the page needs it. No load starts while the tab is hidden.
 
 import { redraw } from './dom.js';
 import { Failure } from './http.js';
