@@ -64,7 +64,9 @@ class Terminal:
     def start(self, command: str, typed: str = "") -> tuple[subprocess.Popen[bytes], Path]:
         self.started += 1
         script, log = Path(f"{self.started}.sh"), Path(f"{self.started}.out")
-        script.write_text(f". {Path(__file__).with_name('helpers.sh')}\nset -aeo pipefail\n{command}\nenv -0 >{self.started}.env\n")
+        # `set -e` ignores the failure of `! a` and of `a && b`.
+        ending = f"(($? == 0))\nenv -0 >{self.started}.env"
+        script.write_text(f". {Path(__file__).with_name('helpers.sh')}\nset -aeo pipefail\n{command}\n{ending}\n")
         stdin = subprocess.DEVNULL
         if typed:
             keyboard, stdin = os.openpty()

@@ -39,8 +39,10 @@ member() { # NUMBER OPTION…
     export "NODE_$1=$!"
 }
 
+# Returns when the processes have released their ports and files.
 stop() { # PROCESS…
     kill -KILL -- "$@"
+    while kill -0 -- "$@" 2>/dev/null; do sleep 0.1; done
 }
 
 # The following functions complete the fragment in the file `example` to a program, and run it. The last put checks the credentials

@@ -20,6 +20,8 @@ from released_manual import ROOT, output_of, pages, release, steps
 # Sessions wait for most of their time, so more of them run than a small machine has cores.
 PARALLEL_SESSIONS = 4
 SESSION_SECONDS = 300
+# The first process of a session. Without it, a background process that has exited stays as a zombie, and `kill -0` finds it.
+REAPER = ("bash", "-c", '"$@"; exit', "reaper")
 
 
 def rustc_arguments() -> str:
@@ -57,7 +59,7 @@ class Examples(unittest.TestCase):
 
         def run(name: str) -> subprocess.CompletedProcess[str]:
             (folder / name).mkdir()
-            command = [*UNSHARE.split(), sys.executable, str(Path(__file__).with_name("example_session.py")), name]
+            command = [*UNSHARE.split(), *REAPER, sys.executable, str(Path(__file__).with_name("example_session.py")), name]
             return subprocess.run(
                 command, cwd=folder / name, env=os.environ | variables, capture_output=True, text=True, timeout=SESSION_SECONDS
             )
