@@ -186,13 +186,10 @@ fn identity() -> String {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments = read_arguments();
-    let filter = match EnvFilter::try_new(&arguments.log_level) {
-        Ok(filter) => filter,
-        Err(error) => {
-            eprintln!("--log-level `{}`: {error}", arguments.log_level);
-            return ExitCode::from(2);
-        }
-    };
+    if let Err(error) = EnvFilter::try_new(&arguments.log_level) {
+        eprintln!("--log-level `{}`: {error}", arguments.log_level);
+        return ExitCode::from(2);
+    }
     let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
     let metrics_tls = match files.map(|(cert, key)| ServerTls::new(Pem::File(cert), Pem::File(key))).transpose() {
         Ok(tls) => tls,
@@ -201,7 +198,7 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Err(error) = start_log(filter, arguments.log_format) {
+    if let Err(error) = log::start(&arguments.log_level, matches!(arguments.log_format, Format::Json)) {
         eprintln!("the log can't be started: {error}");
         return ExitCode::FAILURE;
     }
@@ -234,18 +231,6 @@ async fn main() -> ExitCode {
     };
     log::flush();
     code
-}
-
-fn start_log(filter: EnvFilter, format: Format) -> std::io::Result<()> {
-    log::start()?;
-    // Internal errors would bypass the queue.
-    let lines =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| log::Writer).log_internal_errors(false);
-    match format {
-        Format::Text => lines.init(),
-        Format::Json => lines.json().flatten_event(true).init(),
-    }
-    Ok(())
 }
 
 /// Waits for SIGTERM (Kubernetes) or SIGINT (Ctrl-C).

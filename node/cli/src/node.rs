@@ -1,26 +1,20 @@
-//! `annulus node`: runs one member.
+//! `annulus node`: reads the configuration of a member, and runs it.
 
 use std::fmt::Display;
 use std::str::FromStr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::{io, process, thread};
 
 use annulus_command::exit::Failure;
 use annulus_command::output::Format;
 use annulus_files::plain;
+use annulus_node::causes::with_causes;
 use annulus_node::config::{Config, LogFormat, Partial, Tls};
-use rustix::process::{Signal, getpid, kill_process};
-use tokio::runtime::Builder;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::oneshot;
 
 use crate::args;
 
 /// Runs a member until SIGTERM or SIGINT.
 pub(crate) fn run(arguments: args::Node) -> Result<(), Failure> {
     let config = Config::load(arguments.config.as_deref(), flags(&arguments)?)
-        .map_err(|error| Failure::Usage(error_chain(&error)))?;
+        .map_err(|error| Failure::Usage(with_causes(&error)))?;
     if arguments.print_config {
         for warning in &config.warnings {
             annulus_command::eprintln!("annulus: warning: {warning}");
@@ -29,18 +23,7 @@ pub(crate) fn run(arguments: args::Node) -> Result<(), Failure> {
         print!("{yaml}");
         return Ok(());
     }
-    annulus_node::logging::init(&config.log).map_err(|error| Failure::Usage(error_chain(&error)))?;
-    for warning in &config.warnings {
-        tracing::warn!(warning, "a value in the configuration may be a mistake");
-    }
-    let shutdown = Shutdown::listen().map_err(|error| Failure::system("signal handlers can't be installed", &error))?;
-    if arguments.exit_with_stdin {
-        end_with_stdin();
-    }
-    annulus_node::node::run(config, Box::pin(shutdown.requested())).map_err(|error| {
-        tracing::error!(error = error_chain(&error), "the member did not start");
-        Failure::Refused(error_chain(&error))
-    })
+    annulus_member::run(config, arguments.exit_with_stdin)
 }
 
 fn flags(arguments: &args::Node) -> Result<Partial, Failure> {
@@ -75,74 +58,4 @@ fn parsed<T: FromStr<Err: Display>>(flag: &str, text: Option<&str>) -> Result<Op
         text.parse().map_err(|error: T::Err| Failure::Usage(format!("{flag} `{text}`: {}", plain(&error.to_string()))))
     };
     text.map(parse).transpose()
-}
-
-/// Formats an error with its sources.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
-}
-
-/// Shutdown request by SIGTERM (Kubernetes, `annulus dev`) or SIGINT (Ctrl-C).
-///
-/// A separate thread handles the signals from the start. Startup can take long, and PID 1 in a container ignores
-/// signals that have no handler.
-#[derive(Debug)]
-struct Shutdown {
-    receiver: oneshot::Receiver<()>,
-    is_serving: Arc<AtomicBool>,
-}
-
-impl Shutdown {
-    fn listen() -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_io().build()?;
-        let (mut terminate, mut interrupt) = {
-            let _entered = runtime.enter();
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
-        };
-        let (sender, receiver) = oneshot::channel();
-        let is_serving = Arc::new(AtomicBool::new(false));
-        let waited_for = Arc::clone(&is_serving);
-        thread::Builder::new().name("signals".to_owned()).spawn(move || {
-            let signal = runtime.block_on(async {
-                tokio::select! {
-                    _ = terminate.recv() => "SIGTERM",
-                    _ = interrupt.recv() => "SIGINT",
-                }
-            });
-            if !waited_for.load(Ordering::SeqCst) {
-                // Nothing has been served or acknowledged yet, and the data on disk is always consistent.
-                tracing::info!(signal, "signal received during startup: exiting immediately");
-                annulus_process::log::flush();
-                process::exit(0);
-            }
-            tracing::info!(signal, "shutting down: transferring leadership, then finishing open requests");
-            // The node may have already stopped.
-            let _ = sender.send(());
-        })?;
-        Ok(Self { receiver, is_serving })
-    }
-
-    /// Waits for a shutdown signal.
-    async fn requested(self) {
-        self.is_serving.store(true, Ordering::SeqCst);
-        // The thread keeps the sender until a signal arrives.
-        let _ = self.receiver.await;
-    }
-}
-
-/// Sends SIGTERM to this process when stdin closes. This detects the parent's exit, even by SIGKILL.
-fn end_with_stdin() {
-    thread::spawn(|| {
-        // Treat an error like end of file.
-        let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-        // Signalling the own process cannot fail.
-        let _ = kill_process(getpid(), Signal::TERM);
-    });
 }

@@ -12,7 +12,7 @@ use annulus_command::exit::Failure;
 use annulus_command::output::Format;
 use annulus_command::{input, troubleshooting};
 use annulus_etcd_client::sidecar::Sidecar as EtcdSidecar;
-use annulus_node::config::{Level, Log, LogFormat};
+use annulus_node::config::Level;
 use annulus_tls::{Pem, ServerTls};
 use annulus_types::keyspace::Name;
 use clap::Args;
@@ -111,11 +111,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
     let level = Level::from_str(&arguments.log_level)
         .map_err(|error| Failure::Usage(format!("--log-level `{}`: {error}", arguments.log_level)))?;
-    let format = match arguments.log_format {
-        Format::Text => LogFormat::Text,
-        Format::Json => LogFormat::Json,
-    };
-    annulus_node::logging::init(&Log { format, level }).map_err(|error| Failure::Usage(error.to_string()))?;
+    annulus_process::log::start(&level.to_string(), matches!(arguments.log_format, Format::Json))
+        .map_err(|error| Failure::system("the log can't be started", &error))?;
     // Install the handlers early: PID 1 in a container ignores signals that have no handler.
     let shutdown = shutdown_signal()?;
     let listen = arguments.listen;

@@ -17,7 +17,7 @@
 //! | `node` | startup, membership, shutdown, and the implementation of `Router` |
 //! | `http` | the API |
 //! | `transactions`, `recovery`, `peers`, `admin_calls`, `activity` | work with other members, and records of requests |
-//! | `runtime`, `security`, `logging` | the threads of the lanes, the policy in effect, and the log |
+//! | `runtime`, `security` | the threads of the lanes, and the policy in effect |
 //! | `config` | settings |
 //! | `budgets` | memory limits |
 //! | `router`, `limiting`, `map_file`, `metrics`, `causes`, `client_tasks` | the trait `Router`, and parts that need no other module |
@@ -25,12 +25,11 @@
 pub mod activity;
 mod admin_calls;
 pub mod budgets;
-mod causes;
+pub mod causes;
 mod client_tasks;
 pub mod config;
 pub mod http;
 mod limiting;
-pub mod logging;
 mod map_file;
 pub mod metrics;
 pub mod node;

@@ -7,6 +7,7 @@
 //!
 //! # Invariants
 //!
+//! - Keys, values and credentials are never logged.
 //! - The queue is never locked during a write.
 //! - After [`start`], only the log thread uses standard error. `eprintln!` would wait for that thread.
 //! - Code that ends or replaces the process calls [`flush`] first.
@@ -17,7 +18,7 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::panic::{self, PanicHookInfo};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
@@ -25,14 +26,28 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
+use tracing_subscriber::{EnvFilter, fmt};
 
 const QUEUE_BYTES: usize = 1 << 20;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
-/// Starts the log thread, and sends the messages of panics through it. Call it once per process.
-pub fn start() -> io::Result<()> {
+/// Starts the log as JSON or as text, which has colours on a terminal. Call it once per process.
+///
+/// `level` is a level, or directives such as `info,annulus_node=debug`.
+pub fn start(level: &str, is_json: bool) -> io::Result<()> {
+    // Any client could fill the log with warnings of rustls. A later directive can enable them.
+    let filter = EnvFilter::try_new(format!("rustls=off,{level}")).map_err(io::Error::other)?;
+    start_thread()?;
+    let lines = fmt().with_env_filter(filter).with_writer(|| Writer).with_ansi(io::stderr().is_terminal());
+    // Internal errors would bypass the queue.
+    let lines = lines.log_internal_errors(false);
+    if is_json { lines.json().flatten_event(true).try_init() } else { lines.try_init() }.map_err(io::Error::other)
+}
+
+/// Starts the log thread, and sends the messages of panics through it.
+fn start_thread() -> io::Result<()> {
     let queue = Arc::new(Queue::default());
     let read = Arc::clone(&queue);
     thread::Builder::new().name("log".to_owned()).spawn(move || {

@@ -8,7 +8,8 @@
 //!
 //! | modules | content |
 //! | --- | --- |
-//! | `serve` | connections, and the handler of each route |
+//! | `serve` | connections, and the routes of keys, locks, transactions and watches |
+//! | `management` | all other routes |
 //! | `keys`, `txn`, `backup` | handlers |
 //! | `locks`, `admin` | handlers; fences, and requests to all partitions |
 //! | `reads` | listings, and reads in a moment |
@@ -31,6 +32,7 @@ mod info;
 mod insight;
 mod keys;
 mod locks;
+mod management;
 mod protocol;
 mod reads;
 mod serve;
@@ -43,6 +45,7 @@ mod tests;
 
 pub use admin::plan::body as plan_body;
 pub use info::ring::body as ring_body;
+pub use management::Management;
 pub use serve::serve;
 pub use state::limits::{Limits, WatchLimits};
 pub use state::port::Port;

@@ -20,24 +20,22 @@ use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
-use super::admin::{bootstrap, check, evict, history, keyspaces, members, plan, policy, recovery};
 use super::admission::caller::Caller;
 use super::admission::gate::Gate;
 use super::admission::target::Target;
 use super::admission::visit::Visit;
 use super::admission::{Identity, admit};
-use super::info::{console, openapi, probes, ring};
-use super::insight::metrics::InsightMetrics;
+use super::info::console;
 use super::keys::{batch, delete_prefix, kv, scan, touch};
 use super::locks::fence::Claim;
 use super::locks::{self, lock, renewals};
+use super::management::Management;
 use super::protocol::headers::Headers;
-use super::protocol::query;
 use super::state::edge::Edge;
 use super::state::port::Port;
 use super::state::resources::{Resources, SERVER};
 use super::watch::{self, cors};
-use super::{backup, etcd, insight, txn};
+use super::{etcd, txn};
 use crate::client_tasks::{self, Sliced};
 use crate::config::DEFAULT_ADMIN_PORT;
 use crate::metrics::Metrics;
@@ -49,7 +47,8 @@ use crate::security::audit::Event;
 const SHOWN_PATH: usize = 200;
 
 /// A request for a route, with a valid head.
-struct Received<'a> {
+struct Received<'a, R> {
+    management: &'a Management<R>,
     gate: &'a Rc<Gate>,
     connection: &'a Connection,
     exchange: &'a Exchange<'a>,
@@ -67,6 +66,7 @@ pub async fn serve<R: Router + 'static>(
     listener: TcpListener,
     port: Port,
     router: Rc<R>,
+    management: &'static Management<R>,
     resources: Arc<Resources>,
     shutdown: Receiver<bool>,
 ) {
@@ -86,7 +86,7 @@ pub async fn serve<R: Router + 'static>(
     let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
     let serving = server.run(shutdown, |tasks, accepted| {
         let client = client_tasks::identify(None, accepted.source());
-        let connection = Rc::clone(&edge).serve_connection(accepted.closable_by(&sockets));
+        let connection = Rc::clone(&edge).serve_connection(management, accepted.closable_by(&sockets));
         match port {
             Port::Client => tasks.spawn_local(Sliced::new(client, connection)),
             Port::Admin => tasks.spawn_local(connection),
@@ -99,15 +99,9 @@ pub async fn serve<R: Router + 'static>(
         }
     };
     // Only one thread serves the admin port, so it also has the tasks that a member needs once.
-    if port == Port::Admin {
-        let metrics = InsightMetrics(Arc::downgrade(&edge.resources));
-        edge.resources.metrics.register(|registry| registry.register_collector(Box::new(metrics)));
-    }
     tokio::select! {
         _ = join(serving, watched) => {}
-        () = insight::limit_exchange::run(&edge), if port == Port::Admin => {}
-        () = insight::recording::run(&edge), if port == Port::Admin => {}
-        () = insight::last_backup::catch_up(&edge), if port == Port::Admin => {}
+        () = (management.run_tasks)(&edge), if port == Port::Admin => {}
     }
 }
 
@@ -128,7 +122,7 @@ fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
 }
 
 impl<R: Router + 'static> Edge<R> {
-    async fn serve_connection(self: Rc<Self>, accepted: Accepted) {
+    async fn serve_connection(self: Rc<Self>, management: &'static Management<R>, accepted: Accepted) {
         let (timeouts, source) = (self.resources.limits.timeouts(), accepted.source());
         let handshake = async |stream| self.resources.security.accept(stream, self.port.name(), source).await;
         let opened = tokio::select! {
@@ -148,7 +142,7 @@ impl<R: Router + 'static> Edge<R> {
                     Some((method, format)) => {
                         Box::pin(etcd::serve::respond(&edge, &gate, &connection, method, format, request)).await
                     }
-                    None => edge.respond(&gate, &connection, request).await,
+                    None => edge.respond(management, &gate, &connection, request).await,
                 })
             })
         };
@@ -159,6 +153,7 @@ impl<R: Router + 'static> Edge<R> {
     /// Responds to one request of a connection.
     async fn respond(
         self: &Rc<Self>,
+        management: &Management<R>,
         gate: &Rc<Gate>,
         connection: &Connection,
         request: Request<RequestBody>,
@@ -176,7 +171,8 @@ impl<R: Router + 'static> Edge<R> {
             Ok(_) if let Some(response) = origins.and_then(|origins| cors::preflight(origins, &parts)) => Ok(response),
             Ok(headers) => {
                 let (exchange, visit, parts) = (&exchange, &visit, &parts);
-                let received = Received { gate, connection, exchange, visit, route, parts, headers: &headers };
+                let received =
+                    Received { management, gate, connection, exchange, visit, route, parts, headers: &headers };
                 self.admit_and_handle(&received, &mut body).await
             }
             Err(problem) => Err(problem),
@@ -202,10 +198,10 @@ impl<R: Router + 'static> Edge<R> {
     /// Calls the handler if the request is admitted. Writes admin actions, and the handler's denials, to the audit log.
     async fn admit_and_handle(
         self: &Rc<Self>,
-        received: &Received<'_>,
+        received: &Received<'_, R>,
         body: &mut RequestBody,
     ) -> Result<Response, Problem> {
-        let Received { gate, connection, exchange, visit, route, parts, headers } = *received;
+        let Received { gate, connection, exchange, visit, route, parts, headers, .. } = *received;
         let right = Target::Route(route).right(&parts.method);
         let identify = |policy: &InEffect| {
             Ok(Identity { caller: gate.identify(policy, route, right, &parts.headers)?, keyspace: None })
@@ -269,8 +265,8 @@ impl<R: Router + 'static> Edge<R> {
         Ok(())
     }
 
-    async fn handle(self: &Rc<Self>, received: &Received<'_>, body: &mut RequestBody) -> Result<Response, Problem> {
-        let Received { gate, exchange, visit, route, parts, headers, .. } = *received;
+    async fn handle(self: &Rc<Self>, received: &Received<'_, R>, body: &mut RequestBody) -> Result<Response, Problem> {
+        let Received { management, gate, exchange, visit, route, parts, headers, .. } = *received;
         let caller = visit.caller();
         match route {
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, visit, parts, headers).await,
@@ -283,73 +279,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::NewTxn => txn::post(self, visit, parts, headers, body, exchange).await,
             Route::Txn => txn::view::get(self, caller, parts).await,
             Route::Txns => txn::view::list(self, caller, parts.uri.query()).await,
-            Route::Moments
-            | Route::Moment
-            | Route::AdminMoments
-            | Route::AdminMoment
-            | Route::AdminRecords
-            | Route::AdminBackupParts
-            | Route::AdminRestore
-            | Route::AdminRestoreKeys
-            | Route::AdminKeyspaceRecords
-            | Route::AdminLoadedRecords
-            | Route::AdminRestoreKeyspace
-            | Route::AdminRole
-            | Route::AdminRoleRecords
-            | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
-            Route::Top
-            | Route::Usage
-            | Route::Slow
-            | Route::Audit
-            | Route::Overview
-            | Route::StoreHealth
-            | Route::Timeline
-            | Route::Caller
-            | Route::Watches
-            | Route::OpenWatch
-            | Route::KeyspaceKeys
-            | Route::KeyspaceLeases
-            | Route::KeyspaceLocks
-            | Route::KeyspaceRevisions
-            | Route::AdminLastBackup
-            | Route::AdminQuestions => Box::pin(insight::handle(self, visit, route, parts, body)).await,
-            Route::Console | Route::ConsoleFile => {
-                console::handle(self.resources.limits.console, route, parts.uri.path())
-            }
-            Route::AdminBootstrap => bootstrap::post(self, parts, body).await,
-            Route::AdminMembers => members::put(self, parts, headers, body).await,
-            Route::AdminMember => members::remove(self, parts, headers).await,
-            Route::AdminDrain => members::drain(self, parts, headers).await,
-            Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
-            Route::AdminHistory => history::handle(self, parts.uri.query()).await,
-            Route::AdminCheck => check::handle(self, parts).await,
-            Route::AdminKeyspaces => keyspaces::list(self, parts).await,
-            Route::AdminKeyspace => keyspaces::handle(self, parts, body).await,
-            Route::AdminEvict => evict::handle(self, parts).await,
-            Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
-            Route::AdminRecovery => recovery::get(self, parts).await,
-            Route::AdminRecoveryStep => recovery::step(self, parts, body).await,
-            Route::AdminPolicy if parts.method == Method::PUT => policy::put(self, caller, parts, headers, body).await,
-            Route::AdminPolicy => policy::get(self, parts).await,
-            Route::AdminPlan => plan::handle(self, parts.uri.query()).await,
-            Route::Ring if header::prefers(&parts.headers, header::WITH_ROLE) => ring::with_role(self, parts).await,
-            Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
-                self.describe(caller, route, parts)
-            }
-            Route::Key | Route::Watch | Route::Kept | Route::Unknown => unreachable!("the caller handles these"),
-        }
-    }
-
-    /// Handles the routes that need no other member.
-    fn describe(&self, caller: &Caller, route: Route, parts: &Parts) -> Result<Response, Problem> {
-        let [] = query::parameters(parts.uri.query(), [])?;
-        match route {
-            Route::Ring => ring::handle(self),
-            Route::Ready => probes::ready(self, caller),
-            Route::Metrics => probes::metrics(self),
-            Route::OpenApi => Ok(openapi::handle()),
-            Route::AdminStatus => Ok(bootstrap::status(self)),
-            _ => Ok(probes::health(&*self.router)),
+            _ => (management.handle)(self, visit, route, parts, headers, body).await,
         }
     }
 

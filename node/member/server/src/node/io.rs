@@ -4,18 +4,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use futures_util::future::LocalBoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{oneshot, watch};
 
 use super::routing::{NodeParts, NodeRouter};
-use crate::http::{self, Port, Resources};
+use crate::http::{self, Management, Port, Resources};
 use crate::runtime::{Clock, IoLanes, ReplyQueue, Waiters};
 
 /// The listener and shared state that a thread receives once the node has started.
 pub(super) struct Work {
     pub(super) listener: std::net::TcpListener,
     pub(super) parts: NodeParts,
+    pub(super) management: &'static Management<NodeRouter>,
     pub(super) resources: Arc<Resources>,
     pub(super) stop: watch::Receiver<bool>,
 }
@@ -62,11 +64,23 @@ pub(super) fn local_runtime() -> std::io::Result<LocalRuntime> {
     Builder::new_current_thread().enable_all().build_local(LocalOptions::default())
 }
 
+/// Calls [`http::serve`]. It is neither generic nor `async`, so that this crate compiles the path of reads and writes.
+pub(super) fn serve_port(
+    listener: TcpListener,
+    port: Port,
+    router: Rc<NodeRouter>,
+    management: &'static Management<NodeRouter>,
+    resources: Arc<Resources>,
+    stop: watch::Receiver<bool>,
+) -> LocalBoxFuture<'static, ()> {
+    Box::pin(http::serve(listener, port, router, management, resources, stop))
+}
+
 async fn serve(work: Work, waiters: Waiters) {
     let lanes = IoLanes::start(Arc::clone(&work.parts.lanes));
     let router = Rc::new(NodeRouter { parts: work.parts, waiters, lanes });
     match TcpListener::from_std(work.listener) {
-        Ok(listener) => http::serve(listener, Port::Client, router, work.resources, work.stop).await,
+        Ok(listener) => serve_port(listener, Port::Client, router, work.management, work.resources, work.stop).await,
         Err(error) => tracing::error!(%error, "an I/O thread can't listen; the other threads keep serving"),
     }
 }

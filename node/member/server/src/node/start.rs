@@ -14,7 +14,6 @@ use annulus_core::map::policy::Stamp;
 use annulus_core::replica::Settings;
 use annulus_net::open_files;
 use annulus_storage::{Directory, Disk, DroppedTail, Identity, IdentityFile};
-use futures_util::future::LocalBoxFuture;
 use rand::Rng;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -22,7 +21,7 @@ use tokio::time::sleep;
 
 use super::collector::NodeCollector;
 use super::integrity::IntegrityReader;
-use super::io::{IoThread, Work, local_runtime};
+use super::io::{IoThread, Work, local_runtime, serve_port};
 use super::membership::{MemberInfo, Membership};
 use super::monitor::MonitorThread;
 use super::quarantine::{self, handle_damage};
@@ -33,7 +32,7 @@ use crate::activity::Activity;
 use crate::budgets::Budgets;
 use crate::causes::with_causes;
 use crate::config::{Config, OnDamage};
-use crate::http::{self, Limits, Port, Resources};
+use crate::http::{Limits, Management, Port, Resources};
 use crate::map_file;
 use crate::metrics::Metrics;
 use crate::peers::vitals::VitalsExchange;
@@ -115,8 +114,9 @@ pub enum Error {
 }
 
 /// Runs a member until `stop` completes, then shuts down gracefully.
-// `stop` is boxed. With a generic argument, the whole server would be compiled in the crate of the caller.
-pub fn run(config: Config, stop: LocalBoxFuture<'_, ()>) -> Result<(), Error> {
+///
+/// It is generic, so the caller's crate compiles the startup and [`Management`].
+pub fn run(config: Config, stop: impl Future<Output = ()>) -> Result<(), Error> {
     let security = Arc::new(Security::open(&config)?);
     let listeners = Listeners::bind(&config)?;
     let (data, on_damage) = (config.data.clone(), config.on_damage);
@@ -300,12 +300,13 @@ async fn serve(
     tokio::task::spawn_local(security::follow::run(security, Rc::clone(&router), changes, disk, volume.policy));
     let transactions = Transactions::new(Rc::clone(&router), Arc::clone(resources.metrics()));
     tokio::task::spawn_local(recover_abandoned(transactions, abandoned));
-    let threads = serve_io(io, &listeners.client, &parts, &resources, &stop_seen)?;
+    let management = Management::HANDLERS;
+    let threads = serve_io(io, &listeners.client, &parts, management, &resources, &stop_seen)?;
     let (client, admin) = (listener(listeners.client)?, listener(listeners.admin)?);
     let serving = async {
         tokio::join!(
-            http::serve(client, Port::Client, Rc::clone(&router), Arc::clone(&resources), stop_seen.clone()),
-            http::serve(admin, Port::Admin, router, Arc::clone(&resources), stop_seen),
+            serve_port(client, Port::Client, Rc::clone(&router), management, Arc::clone(&resources), stop_seen.clone()),
+            serve_port(admin, Port::Admin, router, management, Arc::clone(&resources), stop_seen),
         )
     };
     let stopped = async {
@@ -378,13 +379,14 @@ fn serve_io(
     io: Vec<IoThread>,
     listener: &std::net::TcpListener,
     parts: &NodeParts,
+    management: &'static Management<NodeRouter>,
     resources: &Arc<Resources>,
     stop: &watch::Receiver<bool>,
 ) -> Result<Vec<thread::JoinHandle<()>>, Error> {
     let serve = |thread: IoThread| {
         let listener = listener.try_clone().map_err(Error::Thread)?;
         let (parts, resources, stop) = (parts.clone(), Arc::clone(resources), stop.clone());
-        Ok(thread.serve(Work { listener, parts, resources, stop }))
+        Ok(thread.serve(Work { listener, parts, management, resources, stop }))
     };
     io.into_iter().map(serve).collect()
 }

@@ -375,7 +375,8 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (shutdown, stop) = watch::channel(false);
-        let serving = spawn_local(serve(listener, port, Rc::clone(&fake), Arc::clone(&resources), stop));
+        let serving =
+            spawn_local(serve(listener, port, Rc::clone(&fake), Management::HANDLERS, Arc::clone(&resources), stop));
         Self { address, fake, resources, shutdown, serving }
     }
 
