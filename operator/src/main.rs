@@ -16,7 +16,6 @@ use annulus_process::log;
 use annulus_tls::{Pem, ServerTls};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -186,10 +185,13 @@ fn identity() -> String {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments = read_arguments();
-    if let Err(error) = EnvFilter::try_new(&arguments.log_level) {
-        eprintln!("--log-level `{}`: {error}", arguments.log_level);
-        return ExitCode::from(2);
-    }
+    let filter = match log::filter(&arguments.log_level) {
+        Ok(filter) => filter,
+        Err(error) => {
+            eprintln!("--log-level {error}");
+            return ExitCode::from(2);
+        }
+    };
     let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
     let metrics_tls = match files.map(|(cert, key)| ServerTls::new(Pem::File(cert), Pem::File(key))).transpose() {
         Ok(tls) => tls,
@@ -198,7 +200,7 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Err(error) = log::start(&arguments.log_level, matches!(arguments.log_format, Format::Json)) {
+    if let Err(error) = log::start(filter, matches!(arguments.log_format, Format::Json)) {
         eprintln!("the log can't be started: {error}");
         return ExitCode::FAILURE;
     }

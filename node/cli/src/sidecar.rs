@@ -2,7 +2,6 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use annulus_client::Client;
@@ -12,7 +11,7 @@ use annulus_command::exit::Failure;
 use annulus_command::output::Format;
 use annulus_command::{input, troubleshooting};
 use annulus_etcd_client::sidecar::Sidecar as EtcdSidecar;
-use annulus_node::config::Level;
+use annulus_process::log;
 use annulus_tls::{Pem, ServerTls};
 use annulus_types::keyspace::Name;
 use clap::Args;
@@ -109,9 +108,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     if arguments.check {
         return check(arguments.listen).await;
     }
-    let level = Level::from_str(&arguments.log_level)
-        .map_err(|error| Failure::Usage(format!("--log-level `{}`: {error}", arguments.log_level)))?;
-    annulus_process::log::start(&level.to_string(), matches!(arguments.log_format, Format::Json))
+    let filter = log::filter(&arguments.log_level).map_err(|error| Failure::Usage(format!("--log-level {error}")))?;
+    log::start(filter, matches!(arguments.log_format, Format::Json))
         .map_err(|error| Failure::system("the log can't be started", &error))?;
     // Install the handlers early: PID 1 in a container ignores signals that have no handler.
     let shutdown = shutdown_signal()?;
@@ -181,7 +179,7 @@ async fn serve(
     let (stop, stopped) = watch::channel(false);
     let (mut registry, etcd_metrics) =
         (Registry::with_prefix("annulus_sidecar"), etcd.as_ref().map(EtcdSidecar::metrics));
-    annulus_process::log::register(&mut registry);
+    log::register(&mut registry);
     sidecar.set_other_metrics(move |text| {
         encode_registry(text, &registry).expect("a string accepts all text");
         etcd_metrics.iter().for_each(|write| write(text));

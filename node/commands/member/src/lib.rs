@@ -10,6 +10,7 @@ use std::{io, process, thread};
 use annulus_command::exit::Failure;
 use annulus_node::causes::with_causes;
 use annulus_node::config::{Config, LogFormat};
+use annulus_process::log;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -17,7 +18,8 @@ use tokio::sync::oneshot;
 
 /// Runs a member until SIGTERM or SIGINT, and with `ends_with_stdin` until standard input closes.
 pub fn run(config: Config, ends_with_stdin: bool) -> Result<(), Failure> {
-    annulus_process::log::start(&config.log.level.to_string(), config.log.format == LogFormat::Json)
+    let filter = log::filter(config.log.level.as_str()).map_err(Failure::Usage)?;
+    log::start(filter, config.log.format == LogFormat::Json)
         .map_err(|error| Failure::system("the log can't be started", &error))?;
     for warning in &config.warnings {
         tracing::warn!(warning, "a value in the configuration may be a mistake");
@@ -62,7 +64,7 @@ impl Shutdown {
             if !waited_for.load(Ordering::SeqCst) {
                 // Nothing has been served or acknowledged yet, and the data on disk is always consistent.
                 tracing::info!(signal, "signal received during startup: exiting immediately");
-                annulus_process::log::flush();
+                log::flush();
                 process::exit(0);
             }
             tracing::info!(signal, "shutting down: transferring leadership, then finishing open requests");

@@ -29,7 +29,6 @@ use annulus_files::yaml::Documents;
 use annulus_files::{self as files, Mistake, plain};
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
-use tracing_subscriber::EnvFilter;
 
 pub use self::origins::Origins;
 pub use self::security::Tls;
@@ -579,22 +578,7 @@ impl FromStr for Level {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let refuse = |fault: &dyn fmt::Display| {
-            format!(
-                "`{text}` is not a level ({fault}); use error, warn, info, debug, trace or off, or directives such as info,annulus_node=debug"
-            )
-        };
-        if text.is_empty() {
-            return Err(refuse(&"it is empty"));
-        }
-        // The filter would treat an unknown word as a module name, and log only that module.
-        let levels = ["error", "warn", "info", "debug", "trace", "off"];
-        let lone =
-            |part: &str| !part.contains(['=', '[', ':']) && !levels.contains(&part.to_ascii_lowercase().as_str());
-        if text.split(',').any(lone) {
-            return Err(refuse(&"unknown word"));
-        }
-        EnvFilter::try_new(text).map_err(|error| refuse(&error))?;
+        annulus_process::log::filter(text)?;
         Ok(Self(text.to_owned()))
     }
 }

@@ -18,6 +18,7 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::panic::{self, PanicHookInfo};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -26,24 +27,44 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
-use tracing_subscriber::{EnvFilter, fmt};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt;
+use tracing_subscriber::prelude::*;
 
+const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
 const QUEUE_BYTES: usize = 1 << 20;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
 
-/// Starts the log as JSON or as text, which has colours on a terminal. Call it once per process.
-///
-/// `level` is a level, or directives such as `info,annulus_node=debug`.
-pub fn start(level: &str, is_json: bool) -> io::Result<()> {
+/// Parses a level, or directives such as `info,annulus_node=debug`. The error is a message for users.
+pub fn filter(level: &str) -> Result<Targets, String> {
+    let invalid = |fault: &dyn Display| {
+        format!(
+            "`{level}` is not a level ({fault}); use error, warn, info, debug, trace or off, or directives such as \
+             info,annulus_node=debug"
+        )
+    };
+    let directives: Vec<_> = level.split(',').map(str::trim).collect();
+    if directives == [""] {
+        return Err(invalid(&"it is empty"));
+    }
+    // The filter would treat an unknown word as a module name, and log only that module.
+    let is_level = |word: &str| LEVELS.contains(&word.to_ascii_lowercase().as_str());
+    if directives.iter().any(|directive| !directive.contains(['=', ':']) && !is_level(directive)) {
+        return Err(invalid(&"unknown word"));
+    }
     // Any client could fill the log with warnings of rustls. A later directive can enable them.
-    let filter = EnvFilter::try_new(format!("rustls=off,{level}")).map_err(io::Error::other)?;
+    format!("rustls=off,{}", directives.join(",")).parse().map_err(|error| invalid(&error))
+}
+
+/// Starts the log as JSON or as text, which has colours on a terminal. Call it once per process.
+pub fn start(filter: Targets, is_json: bool) -> io::Result<()> {
     start_thread()?;
-    let lines = fmt().with_env_filter(filter).with_writer(|| Writer).with_ansi(io::stderr().is_terminal());
     // Internal errors would bypass the queue.
-    let lines = lines.log_internal_errors(false);
-    if is_json { lines.json().flatten_event(true).try_init() } else { lines.try_init() }.map_err(io::Error::other)
+    let lines = fmt::layer().with_writer(|| Writer).with_ansi(io::stderr().is_terminal()).log_internal_errors(false);
+    let lines = if is_json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
+    tracing_subscriber::registry().with(lines).with(filter).try_init().map_err(io::Error::other)
 }
 
 /// Starts the log thread, and sends the messages of panics through it.
@@ -187,6 +208,16 @@ mod tests {
         let read = Arc::clone(&queue);
         thread::spawn(move || read.write_to(writer, |lines| read.push(format!("dropped {lines}\n").into())));
         (queue, reader)
+    }
+
+    #[test]
+    fn a_filter_has_a_level_for_each_module() {
+        let enables = |level, module| filter(level).unwrap().would_enable(module, &tracing::Level::DEBUG);
+        assert!(enables("DEBUG", "a") && enables("info, a=debug", "a::b") && enables("info,rustls=debug", "rustls"));
+        assert!(!enables("info,a=debug", "b") && !enables("debug", "rustls"));
+        for invalid in ["", "verbose", "info,", "a=loud"] {
+            assert!(filter(invalid).unwrap_err().contains("is not a level"), "{invalid}");
+        }
     }
 
     #[test]

@@ -355,6 +355,7 @@ fn start_links(
 }
 
 /// Starts the tasks that repair the volumes of this member and of others.
+#[inline] // So that the caller of `run` compiles them.
 fn start_repairs(config: &Config, router: &Rc<NodeRouter>) {
     tokio::task::spawn_local(rejoin::add_successors(Rc::clone(router)));
     let (shared, security) = (Arc::clone(&router.parts.shared), Arc::clone(&router.parts.security));
