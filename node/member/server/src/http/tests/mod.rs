@@ -49,7 +49,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use self::lock_machine::LockMachine;
 use self::txn_machine::TxnMachine;
-use super::{Limits, Port, Resources, serve};
+use super::{Limits, Management, Port, Resources, serve};
 use crate::activity::Activity;
 use crate::metrics::Metrics;
 use crate::router::{BootstrapError, DiskSpace, Identified, Leadership, NodeStatus, Router};
