@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn a_panic_is_logged_and_ends_the_process_also_with_a_full_pipe() {
         if std::env::var_os("LOG_TEST_PANICS").is_some() {
-            start().unwrap();
+            start_thread().unwrap();
             (0..FLOOD).for_each(|_| Writer.write_all(&[b'x'; 1000]).unwrap());
             panic!("the last line");
         }
