@@ -43,6 +43,7 @@ pub struct Management<R> {
 }
 
 impl<R: Router + 'static> Management<R> {
+    /// The crate that names this constant compiles the handlers.
     pub const HANDLERS: &Self = &Self {
         handle: |edge, visit, route, parts, headers, body| Box::pin(handle(edge, visit, route, parts, headers, body)),
         run_tasks: |edge| Box::pin(run_tasks(edge)),
@@ -67,6 +68,7 @@ async fn handle<R: Router + 'static>(
     headers: &Headers<'_>,
     body: &mut RequestBody,
 ) -> Result<Response, Problem> {
+    use Route::{Batch, Kept, Key, List, Lock, LockRenew, Locks, NewTxn, Renewals, Touch, Txn, Txns, Unknown, Watch};
     let caller = visit.caller();
     match route {
         Route::Moments
@@ -120,20 +122,8 @@ async fn handle<R: Router + 'static>(
         Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
             describe(edge, caller, route, parts)
         }
-        Route::Key
-        | Route::List
-        | Route::Batch
-        | Route::Touch
-        | Route::Lock
-        | Route::LockRenew
-        | Route::Locks
-        | Route::Renewals
-        | Route::NewTxn
-        | Route::Txn
-        | Route::Txns
-        | Route::Watch
-        | Route::Kept
-        | Route::Unknown => unreachable!("`serve` handles these"),
+        Key | List | Batch | Touch | Lock | LockRenew | Locks | Renewals | NewTxn | Txn | Txns | Watch | Kept
+        | Unknown => unreachable!("`serve` handles these"),
     }
 }
 
