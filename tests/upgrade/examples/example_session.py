@@ -25,7 +25,8 @@ VARYING = {"id", "version", "current_version", "token", "ttl_ms", "valid_ms", "t
 
 
 def require_namespaces() -> None:
-    if os.getpid() != 1 or len(Path("/proc/net/route").read_text().splitlines()) > 1:
+    # In a new namespace, this is the first process, or the first child of the reaper.
+    if os.getpid() > 2 or len(Path("/proc/net/route").read_text().splitlines()) > 1:
         raise AssertionError(f"the examples use fixed ports and signal processes by name; run `{UNSHARE} python3 -m unittest`")
 
 
