@@ -178,9 +178,10 @@ impl Coordinator {
     }
 
     fn check(&self, reply: Reply) -> Result<(), Failure> {
+        let Parameters { id, max_moments, .. } = self.parameters;
         match reply {
             Reply::Moment(Response::Moments { moments, .. })
-                if moments.len() < self.parameters.max_moments as usize =>
+                if moments.iter().filter(|moment| moment.counts_against(id)).count() < max_moments as usize =>
             {
                 Ok(())
             }

@@ -37,6 +37,21 @@ pub struct PartitionId(pub u32);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct RequestId(pub u64);
 
+impl MomentId {
+    /// The upper half of the id of each moment that the store has created for listings.
+    const LISTING: u64 = 0x6c69_7374;
+
+    /// Returns the id of a moment for listings.
+    pub fn of_listings(random: u32) -> Self {
+        Self(Self::LISTING << 32 | u64::from(random))
+    }
+
+    /// Whether [`Self::of_listings`] has returned this id.
+    pub fn is_of_listings(self) -> bool {
+        self.0 >> 32 == Self::LISTING
+    }
+}
+
 impl MemberId {
     /// Returns `None` for 0, which Raft reserves for "no member".
     pub fn new(number: u64) -> Option<Self> {

@@ -7,19 +7,25 @@ use bytes::Bytes;
 use crate::codec::{Codec, Error, Reader, Result, Writer, encodings};
 use crate::map::model::{Assignment, Map, Member, Move};
 
-/// Version of maps with a format level. Maps of level 0 have version 2, which older releases can read. Version 1 had no fence,
-/// targets, moves, or leaving members.
-const VERSION: u8 = 3;
+/// Version of maps with a first version or a wanted replication factor. A map has the oldest version that fits its content, so that older
+/// releases can read it. Version 1 had no fence, targets, moves, or leaving members.
+const VERSION: u8 = 4;
+const VERSION_WITH_LEVEL: u8 = 3;
 const VERSION_WITHOUT_LEVEL: u8 = 2;
 
 impl Map {
     /// Encodes the map in the version that its format level requires.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(64 + self.members.len() * 128 + self.assignments.len() * 40);
-        if self.level == 0 {
+        if self.first_version > 0 || self.wanted_factor > 0 {
+            writer.u8(VERSION);
+            writer.u16(self.level);
+            writer.u64(self.first_version);
+            writer.u8(u8::try_from(self.wanted_factor).expect("the replication factor was validated"));
+        } else if self.level == 0 {
             writer.u8(VERSION_WITHOUT_LEVEL);
         } else {
-            writer.u8(VERSION);
+            writer.u8(VERSION_WITH_LEVEL);
             writer.u16(self.level);
         }
         writer.raw(&self.cluster.0);
@@ -45,7 +51,11 @@ impl Map {
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "map");
         let version = reader.version(VERSION)?;
-        let level = if version < VERSION { 0 } else { read_level(&mut reader)? };
+        let (level, first_version, wanted_factor) = match version {
+            VERSION => (supported(reader.u16()?)?, reader.u64()?, usize::from(reader.u8()?)),
+            VERSION_WITH_LEVEL => (read_level(&mut reader)?, 0, 0),
+            _ => (0, 0, 0),
+        };
         let mut map = Self {
             cluster: ClusterId::read(&mut reader)?,
             epoch: reader.u64()?,
@@ -53,6 +63,8 @@ impl Map {
             members: reader.list(Member::read)?,
             assignments: reader.list(Assignment::read)?,
             map_voters: reader.list(MemberId::read)?,
+            wanted_factor,
+            first_version,
             fence: 0,
             level,
             targets: Default::default(),
@@ -77,13 +89,17 @@ impl Map {
     }
 }
 
-/// Reads a format level. Fails if this release does not support it, because the bytes after it may have an unknown form.
+/// Reads a format level other than 0.
 pub(super) fn read_level(reader: &mut Reader) -> Result<u16> {
     match reader.u16()? {
         0 => Err(reader.out_of_range()),
-        found if found > SUPPORTED => Err(Error::NewerLevel { found, supported: SUPPORTED }),
-        level => Ok(level),
+        level => supported(level),
     }
+}
+
+/// Fails if this release does not support the level, because the bytes after it may have an unknown form.
+fn supported(level: u16) -> Result<u16> {
+    if level > SUPPORTED { Err(Error::NewerLevel { found: level, supported: SUPPORTED }) } else { Ok(level) }
 }
 
 encodings! {
@@ -113,4 +129,4 @@ impl Codec for Map {
 }
 
 /// The highest level that this release supports. It also supports all lower levels.
-pub const SUPPORTED: u16 = 16;
+pub const SUPPORTED: u16 = 17;

@@ -162,6 +162,9 @@ pub fn next(map: &Map, intent: &Intent, reports: &Reports, now: Instant) -> Resu
         Command::Remove(id) => Reason::Remove(remove(&mut next, *id)?),
         Command::ReplicationFactor(factor) => resize(&mut next, *factor)?,
     };
+    if next.members != map.members {
+        follow_member_count(&mut next);
+    }
     let is_resized = next.replication_factor != map.replication_factor;
     if next.members == map.members && !is_resized {
         return Ok((next, reason));
@@ -178,6 +181,15 @@ pub fn next(map: &Map, intent: &Intent, reports: &Reports, now: Instant) -> Resu
     Ok((next, reason))
 }
 
+/// Moves the replication factor toward the wanted one. It falls only to cancel a rise that some partition has not completed.
+fn follow_member_count(map: &mut Map) {
+    if map.wanted_factor == 0 || !map.is_resizable() {
+        return;
+    }
+    let fewest = map.assignments.iter().map(|assignment| assignment.replicas.len()).min().unwrap_or(1);
+    map.replication_factor = map.wanted_factor.min(map.candidates().len()).max(fewest.min(map.replication_factor));
+}
+
 /// Checks a new replication factor, except the number of members that it needs.
 pub fn check_factor(map: &Map, factor: usize) -> Result<(), Error> {
     if !map.is_resizable() {
@@ -191,6 +203,7 @@ pub fn check_factor(map: &Map, factor: usize) -> Result<(), Error> {
 
 fn resize(map: &mut Map, factor: usize) -> Result<Reason, Refusal> {
     check_factor(map, factor)?;
+    map.wanted_factor = 0;
     let before = std::mem::replace(&mut map.replication_factor, factor);
     let replicas = if factor == 1 { "replica" } else { "replicas" };
     // A change even if the factor is the same: the fence may be newer.
@@ -395,6 +408,21 @@ mod tests {
     fn apply(map: &Map, command: Command) -> Result<Map, Refusal> {
         let intent = Intent { fence: map.fence, epoch: None, command };
         next(map, &intent, &Reports::new(Instant(0), std::time::Duration::ZERO), Instant(0)).map(|(map, _)| map)
+    }
+
+    #[test]
+    fn the_replication_factor_rises_with_the_members_unless_the_owner_has_chosen_one() {
+        let all = desired(&new_map(4));
+        let with = |map: &Map, count: usize| apply(map, Command::Members(all[..count].to_vec())).unwrap();
+        let new = |factor| Map { level: 17, ..Map::of_new_store(new_map(3).cluster, 16, factor, members(1)).unwrap() };
+        let factors = |map: &Map| [2, 3, 4].map(|count| with(map, count).replication_factor);
+        assert_eq!(factors(&new(None)), [2, 3, 3]);
+        assert_eq!(with(&with(&new(None), 3), 1).replication_factor, 1, "the joins are cancelled");
+        assert_eq!(factors(&new(Some(1))), [1; 3]);
+        assert_eq!(factors(&apply(&new(None), Command::ReplicationFactor(1)).unwrap()), [1; 3]);
+        let grown = Map { level: 17, wanted_factor: 3, ..new_map(3) };
+        let shrunk = apply(&grown, Command::Members(all[..2].to_vec()));
+        assert_eq!(shrunk, Err(Refusal::TooFewMembers { left: 2, factor: 3 }));
     }
 
     fn desired(map: &Map) -> Vec<Desired> {

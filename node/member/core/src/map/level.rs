@@ -27,6 +27,7 @@
 //! | 14 | imports of keyspaces; rules for keyspaces that clients select by name; disks in reports, and [exchanges of replicas](super::balance) |
 //! | 15 | requests for [usage](crate::partition::usage); the [phases](crate::phases) of slow requests in replies; limits and audited prefixes in the policy |
 //! | 16 | [vitals](crate::health), relayed frames and [claims](crate::clones) on links; the terms of logs in messages and in the redb file; the clients of forwarded requests; sorted runs in the redb file; fifth rules of partitions, entries with several writes, and the reads for quiet watches and for etcd's snapshots; passwords and prefixes of keyspaces in the policy; raised limits on the requests of keyspaces, and frames for them; [standbys](crate::standby); sizes in scans, and the largest keys in usage |
+//! | 17 | sixth rules of partitions: a deleted keyspace is recorded; revocations within prefixes; moments of listings; the wanted replication factor after a recovery |
 
 pub use super::codec::SUPPORTED;
 
@@ -60,6 +61,8 @@ pub const PASSWORD_LEVEL: u16 = 16;
 pub const REQUEST_LIMITS_LEVEL: u16 = 16;
 /// The level from which partitions return the sizes of values, and their largest keys.
 pub const SIZES_LEVEL: u16 = 16;
+/// The level from which no member runs 0.4.0. It is the only gate for the formats that were added after that release.
+pub const UPDATED_LEVEL: u16 = 17;
 
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;

@@ -5,6 +5,7 @@ use std::net::Ipv6Addr;
 
 use annulus_types::id::{ClusterId, GroupId, MemberId, PartitionId};
 use annulus_types::member::{MAX_MEMBERS, MAX_PARTITIONS, MAX_REPLICATION_FACTOR, MemberState};
+use sha2::{Digest, Sha256};
 
 use crate::ring;
 use crate::ring::solver;
@@ -14,6 +15,11 @@ pub const MAX_MAP_VOTERS: usize = 5;
 /// Lowest format level at which the replication factor can change. At lower levels, each partition has exactly
 /// `replication_factor` voters.
 pub const RESIZE_LEVEL: u16 = 2;
+/// Number of replicas of each key, unless the owner chooses another.
+const DEFAULT_FACTOR: usize = 3;
+/// The start is above the versions of stores from earlier releases. The end leaves JavaScript's exact numbers enough space for restores and
+/// recoveries. A version of another store equals a given one with a probability of about 1 in 4 × 10¹².
+const FIRST_VERSIONS: std::ops::Range<u64> = 1 << 36..1 << 42;
 
 /// A versioned record of members and assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +29,10 @@ pub struct Map {
     pub epoch: u64,
     /// Number of replicas of each partition, once it has no target.
     pub replication_factor: usize,
+    /// The replication factor rises to this number as members join. 0 if it changes only on request.
+    pub wanted_factor: usize,
+    /// The versions and tokens of all partitions are above this number. 0 in a store that 0.4.0 or an earlier release has created.
+    pub first_version: u64,
     /// Highest operator fence of any change. Commands with an older fence are rejected.
     pub fence: u64,
     /// Format level of the store: see [`crate::map::level`].
@@ -173,6 +183,8 @@ impl Map {
             cluster,
             epoch: 1,
             replication_factor,
+            wanted_factor: 0,
+            first_version: 0,
             fence: 0,
             level: 0,
             members,
@@ -181,6 +193,23 @@ impl Map {
             map_voters,
             targets: BTreeMap::new(),
             moves: BTreeMap::new(),
+        })
+    }
+
+    /// Creates the first map of a store whose versions differ from those of other stores. Without a replication factor, each key gets
+    /// [`DEFAULT_FACTOR`] replicas as soon as there are enough members. The result is deterministic.
+    pub fn of_new_store(
+        cluster: ClusterId,
+        partitions: u32,
+        replication_factor: Option<usize>,
+        members: Vec<Member>,
+    ) -> Result<Self, Error> {
+        let factor = replication_factor.unwrap_or(DEFAULT_FACTOR.min(members.len()));
+        let hash = u64::from_le_bytes(Sha256::digest(cluster.0)[..8].try_into().expect("the hash has 32 bytes"));
+        Ok(Self {
+            wanted_factor: if replication_factor.is_none() { DEFAULT_FACTOR } else { 0 },
+            first_version: FIRST_VERSIONS.start + hash % (FIRST_VERSIONS.end - FIRST_VERSIONS.start),
+            ..Self::bootstrap(cluster, partitions, factor, members)?
         })
     }
 
@@ -296,6 +325,8 @@ impl Map {
             (check_members(&self.members).is_ok(), "all members are valid"),
             (partitions.is_power_of_two() && partitions <= MAX_PARTITIONS as usize, "partitions are a power of two"),
             ((1..=MAX_REPLICATION_FACTOR).contains(&self.replication_factor), "the replication factor is in range"),
+            (self.wanted_factor <= MAX_REPLICATION_FACTOR, "the wanted replication factor is in range"),
+            (self.first_version < FIRST_VERSIONS.end, "the first version is in range"),
             ((1..=MAX_MAP_VOTERS).contains(&self.map_voters.len()), "the number of map voters is in range"),
             ((1..=MAX_MAP_VOTERS).contains(&self.map_target.len()), "the number of target map voters is in range"),
             (distinct(&self.map_voters) && self.map_voters.iter().all(is_member), "the map's voters are members"),
@@ -590,6 +621,14 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
+    fn each_new_store_has_its_own_first_version() {
+        let new = |id| Map::of_new_store(ClusterId([id; 16]), 4, None, members(1)).unwrap();
+        assert_eq!(new(1), new(1));
+        assert!(new(1).first_version.abs_diff(new(2).first_version) > 1 << 32);
+        assert_eq!(Map::decode(new(1).encode()), Ok(new(1)));
+    }
+
+    #[test]
     fn map_round_trips() {
         let mut map = bootstrap(members(5)).unwrap();
         map.members[1].state = MemberState::Joining;
@@ -605,6 +644,6 @@ pub(in crate::map) mod tests {
             assert!(Map::decode(bytes.slice(..length)).is_err(), "cut to {length}");
         }
         assert!(Map::decode([&bytes[..], b"x"].concat().into()).is_err(), "one byte too many");
-        assert!(Map::decode([b"\x03", &bytes[1..]].concat().into()).is_err(), "an unknown version");
+        assert!(Map::decode([b"\x05", &bytes[1..]].concat().into()).is_err(), "an unknown version");
     }
 }

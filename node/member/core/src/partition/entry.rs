@@ -33,6 +33,8 @@ pub enum Rules {
     Fourth,
     /// Rules from format level 16 on: a keyspace that compacts itself records the deleted keys, and writes share entries and the records of their outcomes.
     Fifth,
+    /// Rules from format level 17 on: the partition records that it has deleted a keyspace.
+    Sixth,
 }
 
 impl Rules {
@@ -43,7 +45,8 @@ impl Rules {
             3..11 => Self::Second,
             11..13 => Self::Third,
             13..16 => Self::Fourth,
-            16.. => Self::Fifth,
+            16 => Self::Fifth,
+            17.. => Self::Sixth,
         }
     }
 }
@@ -77,6 +80,8 @@ pub enum Command {
     Writes(Vec<Write>),
     /// Change the role of the partition, or load a point of a standby. Requires format level 16.
     Standby(standby::Command),
+    /// Start the versions above [`Map::first_version`](crate::map::Map::first_version). Only stores with such a map have it.
+    Start(u64),
 }
 
 impl Command {
@@ -113,7 +118,10 @@ impl Command {
     /// Whether the command can read many records that it does not name.
     pub(crate) fn can_read_many_pages(&self) -> bool {
         match self {
-            Self::Keyspace(_, command) => command.reads_ranges() || matches!(command, keyspace::Command::Revoke(_)),
+            Self::Keyspace(_, command) => {
+                command.reads_ranges()
+                    || matches!(command, keyspace::Command::Revoke(_) | keyspace::Command::RevokeWithin(..))
+            }
             Self::Standby(standby::Command { action, .. }) => {
                 matches!(action, standby::Action::Close(_) | standby::Action::Enter | standby::Action::Undo(_))
             }
@@ -188,7 +196,7 @@ impl Command {
 /// Usual size of an encoded finish step.
 const STEP_BYTES: usize = 56;
 
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 const WITH_STEPS: u8 = 11;
 
 encodings! {
@@ -207,6 +215,7 @@ encodings! {
         12 => Keyspace(name: keyspace::Name, command: keyspace::Command),
         13 => Writes(writes: Vec<WriteWith<Option<Fence>>>),
         14 => Standby(command: standby::Command),
+        15 => Start(first_version: u64),
     }
 }
 
@@ -235,6 +244,7 @@ impl Entry {
             Rules::Third => 3,
             Rules::Fourth => 4,
             Rules::Fifth => 5,
+            Rules::Sixth => 6,
         });
         writer.u64(self.clock_ms);
         Command::write(&mut writer, &self.command);
@@ -249,7 +259,8 @@ impl Entry {
             2 => Rules::Second,
             3 => Rules::Third,
             4 => Rules::Fourth,
-            _ => Rules::Fifth,
+            5 => Rules::Fifth,
+            _ => Rules::Sixth,
         };
         let clock_ms = reader.u64()?;
         let command = Command::read(&mut reader)?;

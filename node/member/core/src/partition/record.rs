@@ -25,6 +25,7 @@
 //! 0x11, 0x12                         keyspaces    see `keyspace::record`
 //! 0x13 deadline_ms:u64be sequence:u32be  batch of outcomes of writes        see `outcomes::batch`
 //! 0x14                               role         see `standby::codec`
+//! 0x15                               origin       version:u8 first_version:u64 has_deleted_keyspace:bool
 //! ```
 
 use annulus_types::key::after_prefix;
@@ -58,6 +59,7 @@ pub(super) const RESTORE: u8 = 15;
 pub(super) const TXN_OUTCOMES: u8 = 16;
 pub(super) const WRITE_OUTCOMES: u8 = 19;
 pub(super) const ROLE: u8 = 20;
+pub(super) const ORIGIN: u8 = 21;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;

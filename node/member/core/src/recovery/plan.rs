@@ -9,6 +9,7 @@ use annulus_types::id::{GroupId, MemberId};
 use crate::codec::encodings;
 use crate::group::LogPosition;
 use crate::map::command::retarget;
+use crate::map::level::UPDATED_LEVEL;
 use crate::map::{Assignment, MAX_MAP_VOTERS, Map, Member, MemberState};
 use crate::recovery::survey::{GroupCopy, Surveys};
 
@@ -87,6 +88,9 @@ impl Plan {
         let mut map = Map { epoch, level: before.level.max(LEVEL), members, moves: BTreeMap::new(), ..before.clone() };
         keep_enough_members(&mut map);
         let staying: Vec<MemberId> = map.candidates().iter().map(|candidate| candidate.id).collect();
+        if staying.len() < map.replication_factor && map.level >= UPDATED_LEVEL {
+            map.wanted_factor = map.wanted_factor.max(map.replication_factor);
+        }
         map.replication_factor = map.replication_factor.min(staying.len());
         let voters = |group: GroupId, most: usize| {
             let copies = remains(surveys, group).copies;

@@ -1,4 +1,4 @@
-//! The entries that a leader proposes because time has passed.
+//! The entries that a leader proposes without a request: the start of a partition, and those that are due because time has passed.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const EXPIRY_SLACK_MS: u64 = 50;
 /// A leader's progress in expiring records and extending leases.
 #[derive(Debug, Default)]
 pub struct Expiry {
-    /// Index of the latest `Expire` or `ExtendLeases` entry that this leader has proposed.
+    /// Index of the latest `Start`, `Expire` or `ExtendLeases` entry that this leader has proposed.
     last_expiry_index: u64,
     /// Term in which this leader has extended every lease by its whole length; 0 after a long pause.
     leases_extended_in_term: u64,
@@ -48,6 +48,11 @@ impl Expiry {
     /// `may_stop`: this leader, or a voter that its majority needs, is probably about to stop.
     pub fn propose(&mut self, node: &mut Node, records: &Records, now: Instant, may_stop: bool) {
         if !node.leads() || !node.holds_own_term() || self.last_expiry_index > node.applied().index {
+            return;
+        }
+        if records.awaits_start(node) && !records.is_damaged() {
+            let proposed = records.propose(node, now, Command::Start(node.first_version()));
+            self.last_expiry_index = proposed.map_or(0, |position| position.index);
             return;
         }
         let extends = self.leases_extended_in_term != node.term() && records.machine().has_leases();

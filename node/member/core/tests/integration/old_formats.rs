@@ -58,15 +58,24 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
     assert_eq!(change.apply(&before), Some(map), "the entry produces the map");
 }
 
+/// Added in format level 17.
+#[test]
+fn a_map_with_a_first_version_and_a_wanted_factor_is_read() {
+    let bytes = include_bytes!("../fixtures/map-4");
+    let map = Map::decode(Bytes::from_static(bytes)).expect("a map of version 4");
+    assert_eq!((bytes[0], map.level, map.first_version, map.wanted_factor), (4, 17, 1 << 40, 5));
+    assert_eq!(map.encode(), bytes[..], "the map round-trips");
+}
+
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
     let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
-    bytes[1] = 17;
+    bytes[1] = 18;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 17, and this release supports levels up to 16; start this member with the release that \
+        "the store has format level 18, and this release supports levels up to 17; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -87,7 +96,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 16, 0],
+        [3, 7, 17, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }

@@ -247,11 +247,15 @@ impl Truth {
             (_, Command::Load(load)) => Ok(Output::Load(self.load(name, load, found, sent_us)?)),
             (true, _) => run(newest(&mut self.models, name), command, clock_ms, sent_us),
             (false, Command::Create(settings)) => {
+                let has_deleted = self.models.values().flatten().any(|model| model.is_deleted);
                 let earlier = self.models.entry(name.clone()).or_default();
                 require(earlier.iter().all(|model| model.id < found.header.id), "ids increase", found)?;
                 self.coverage.add(Case::CreatedAgain, !earlier.is_empty());
                 let mut model = Model::new(found.header.id, *settings, clock_ms);
-                if self.has_restarted {
+                // Below format level 17, a deletion is not recorded.
+                if self.has_restarted || (has_deleted && found.header.revision > 1) {
+                    let is_higher = |model: &Model| model.visible < found.header.revision;
+                    require(self.has_restarted || earlier.iter().all(is_higher), "revisions don't repeat", found)?;
                     model.restart_at(found.header.revision, clock_ms);
                 }
                 self.loads.remove(name);
@@ -398,6 +402,7 @@ fn run(model: &mut Model, command: &Command, clock_ms: u64, sent_us: u64) -> Res
             model.settings.requests = model.settings.requests.with(*request_bytes, *operations);
         }
         Command::Load(_) => unreachable!("the caller applies loads"),
+        Command::RevokeWithin(..) => unreachable!("simulated clients have all keys"),
         Command::Delete => model.is_deleted = true,
         Command::Txn(_) | Command::Revoke(_) if model.is_unfinished() => return Err(Failure::Blocked),
         Command::Txn(txn) => return model.txn(txn, clock_ms).map(Output::Txn),

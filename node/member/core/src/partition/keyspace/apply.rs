@@ -4,6 +4,7 @@ use annulus_types::keyspace::{MAX_PER_PARTITION, Name, Settings};
 
 use crate::bugs::{Bug, planted};
 use crate::partition::context::Context;
+use crate::partition::entry::Rules;
 use crate::partition::keyspace::directory::Directory;
 use crate::partition::keyspace::editor::Editor;
 use crate::partition::keyspace::load::Loader;
@@ -31,7 +32,7 @@ pub(crate) fn apply_keyspace(
         (_, Command::Load(load)) => {
             Stop::split(Loader::new(context, directory).apply(moments, restore, name, load).map(Output::Load))?
         }
-        (None, Command::Create(settings)) => create_keyspace(context, directory, name, *settings),
+        (None, Command::Create(settings)) => create_keyspace(context, directory, restore, name, *settings),
         (None, _) => Err(Failure::NoKeyspace),
         (Some(keyspace), _) if keyspace.blocks(command) => Err(Failure::Blocked),
         (Some(&Keyspace { id, .. }), _) => {
@@ -40,6 +41,9 @@ pub(crate) fn apply_keyspace(
     };
     if matches!((command, &result), (Command::Delete, Ok(_))) {
         directory.delete(name);
+        if context.rules() >= Rules::Sixth {
+            restore.note_deleted_keyspace(context);
+        }
         context.schedule_expiry(0);
     }
     let keyspace = directory.get(name);
@@ -50,14 +54,15 @@ pub(crate) fn apply_keyspace(
 fn create_keyspace(
     context: &mut Context<'_>,
     directory: &mut Directory,
+    restore: &Restore,
     name: &Name,
     settings: Settings,
 ) -> Result<Output, Failure> {
     Loader::new(context, directory).claim_name(name)?;
     let version = context.version();
     let mut keyspace = Keyspace::new(version, name, settings, context.clock_ms());
-    if version >= VERSION_GAP {
-        // A restore or a recovery may have lost a keyspace with this name. Its revisions were below this version.
+    if restore.may_have_lost_keyspace(version) {
+        // The revisions of an earlier keyspace with this name were below this version.
         keyspace.restart_at(version);
     }
     let status = keyspace.status();
@@ -119,7 +124,7 @@ pub(crate) fn raise_revisions(
 impl Keyspace {
     /// Whether the command must wait for the end of a large revision.
     pub(super) fn blocks(&self, command: &Command) -> bool {
-        self.unfinished.is_some() && matches!(command, Command::Txn(_) | Command::Revoke(_))
+        self.unfinished.is_some() && matches!(command, Command::Txn(_) | Command::Revoke(_) | Command::RevokeWithin(..))
     }
 
     pub(super) fn next_work_ms(&self) -> u64 {
@@ -152,6 +157,10 @@ impl Editor<'_> {
             }
             Command::Grant { lease, ttl_ms } => self.grant(*lease, *ttl_ms).map(|()| Output::Done)?,
             Command::Revoke(lease) => Output::Txn(self.revoke(*lease)?),
+            Command::RevokeWithin(lease, prefixes) => {
+                self.check_attached(*lease, prefixes)?;
+                Output::Txn(self.revoke(*lease)?)
+            }
             Command::KeepAlive(leases) => {
                 Output::KeptAlive(leases.iter().map(|lease| self.keep_alive(*lease)).collect::<Result<_, _>>()?)
             }

@@ -71,6 +71,7 @@ encodings! {
         10 => Configure {
             quota_bytes: Option<u64>, history_ms: Option<u64>, request_bytes: Option<u64>, operations: Option<u64>,
         },
+        11 => RevokeWithin(lease: LeaseId, prefixes: Vec<Bytes>),
     }
     enum Read {
         1 => Status,
@@ -195,6 +196,7 @@ encodings! {
         10 => QuotaExceeded,
         11 => ComparesTooMuch,
         12 => Blocked,
+        13 => KeyOutsidePrefixes,
     }
     enum Output {
         1 => Done,

@@ -5,6 +5,7 @@
 //! A new leader then knows every deadline. Otherwise it would have to restart all leases, and a lease of an hour would never
 //! end in a store with an election every hour.
 
+use annulus_types::key::after_prefix;
 use annulus_types::keyspace_record::Row;
 use bytes::Bytes;
 
@@ -13,6 +14,7 @@ use crate::codec::Fixed;
 use crate::partition::keyspace::editor::{Editor, work_of_write};
 use crate::partition::keyspace::model::LeaseId;
 use crate::partition::keyspace::plan::Stop;
+use crate::partition::keyspace::read::Budget;
 use crate::partition::keyspace::record::{DEADLINE, Lease, OVERHEAD_BYTES, deadline_key, lease_key, take_number};
 use crate::partition::keyspace::response::{Failure, Outcome};
 use crate::partition::keyspace::summary::{Keyspace, Unfinished};
@@ -63,6 +65,18 @@ impl Editor<'_> {
         self.continue_revoke(self.begin(id))?;
         let revision = self.keyspace.revision + u64::from(self.keyspace.unfinished.is_some());
         Ok(Outcome { revision, ..Outcome::default() })
+    }
+
+    /// Checks that each key of a lease has one of the prefixes. It reads one key for each prefix.
+    pub(super) fn check_attached(&self, id: LeaseId, prefixes: &[Bytes]) -> Result<(), Stop> {
+        let mut rest = Some(Bytes::new());
+        while let Some(from) = rest {
+            let (keys, _) = self.records().attached(id, &from, &mut Budget(1), |_| 1)?;
+            let Some(key) = keys.first() else { break };
+            let prefix = prefixes.iter().find(|prefix| key.starts_with(prefix)).ok_or(Failure::KeyOutsidePrefixes)?;
+            rest = after_prefix(prefix);
+        }
+        Ok(())
     }
 
     /// Deletes the next keys of a lease, and the lease with the last one.

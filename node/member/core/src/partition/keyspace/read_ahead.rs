@@ -27,7 +27,9 @@ pub(crate) fn of_command(table: Table<'_>, directory: &Directory, name: &Name, c
     let Some(keyspace) = directory.get(name) else { return };
     match command {
         Command::Txn(txn) => of_txn(table, keyspace, txn),
-        Command::Grant { lease, .. } | Command::Revoke(lease) => of_lease(table, keyspace, *lease),
+        Command::Grant { lease, .. } | Command::Revoke(lease) | Command::RevokeWithin(lease, _) => {
+            of_lease(table, keyspace, *lease)
+        }
         Command::KeepAlive(leases) => leases.iter().for_each(|lease| of_lease(table, keyspace, *lease)),
         _ => {}
     }

@@ -44,6 +44,8 @@ pub enum Command {
     Grant { lease: LeaseId, ttl_ms: u64 },
     /// Deletes a lease, and all its keys in one revision. Returns `Output::Txn` without results.
     Revoke(LeaseId),
+    /// Like `Revoke`, if each key of the lease has one of these prefixes. Requires format level 17.
+    RevokeWithin(LeaseId, Vec<Bytes>),
     /// Returns `Output::KeptAlive`.
     KeepAlive(Vec<LeaseId>),
     /// Returns `Output::Load`.

@@ -98,6 +98,8 @@ pub enum Failure {
     /// The keyspace must first finish large writes or remove history, or the replica lags behind a view. The router retries
     /// until the deadline.
     Blocked,
+    /// The lease has a key that the caller may not delete.
+    KeyOutsidePrefixes,
 }
 
 /// The settings and the size of a keyspace.

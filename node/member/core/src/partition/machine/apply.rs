@@ -132,6 +132,10 @@ impl Partition {
                 self.locks.extend_leases(context);
                 Applied::Nothing
             }
+            Command::Start(first_version) => {
+                self.restore.start(context, first_version);
+                Applied::Nothing
+            }
             Command::Configure(configure) => Applied::Configure(configure),
             Command::Moment(command) => Applied::Moment(self.apply_moment(context, command)?),
             Command::Restore(command) => Applied::Restore(self.apply_restore(context, command)?),

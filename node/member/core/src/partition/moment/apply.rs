@@ -98,8 +98,8 @@ impl Moments {
         if self.moments.iter().any(|moment| moment.id == id) {
             return Some(Response::Interrupted);
         }
-        (self.at(clock_ms).filter(|moment| !moment.is_pinned()).count() >= max_moments as usize)
-            .then_some(Response::TooMany)
+        let counted = self.at(clock_ms).filter(|moment| moment.counts_against(id));
+        (counted.count() >= max_moments as usize).then_some(Response::TooMany)
     }
 
     /// Starts a moment at this entry.

@@ -158,6 +158,11 @@ impl Moment {
     pub fn is_pinned(&self) -> bool {
         self.deadline_ms == u64::MAX
     }
+
+    /// Whether it counts toward the limit of a new moment. Listings have their own limit, so that they can't prevent a backup.
+    pub fn counts_against(&self, new: MomentId) -> bool {
+        !self.is_pinned() && self.id.is_of_listings() == new.is_of_listings()
+    }
 }
 
 /// An attempt at a transaction that was open at a mark.

@@ -8,9 +8,9 @@ use crate::codec;
 use crate::partition::command::{Change, Scan};
 use crate::partition::context::Context;
 use crate::partition::keys::KeyEditor;
-use crate::partition::record::RESTORE;
-use crate::partition::restore::codec::{decode_progress, encode_progress};
-use crate::partition::restore::command::{Command, MAX_VERSION_BASE, Progress, Stage};
+use crate::partition::record::{ORIGIN, RESTORE};
+use crate::partition::restore::codec::{Origin, decode_progress, encode_progress};
+use crate::partition::restore::command::{Command, MAX_VERSION_BASE, Progress, Stage, VERSION_GAP};
 use crate::partition::table::{Error, Table};
 use crate::partition::values;
 
@@ -18,6 +18,7 @@ use crate::partition::values;
 #[derive(Debug, Clone)]
 pub(crate) struct Restore {
     progress: Progress,
+    origin: Origin,
 }
 
 /// The effect of a command on the keyspaces that are being loaded.
@@ -30,7 +31,29 @@ pub(crate) enum LoadEffect {
 
 impl Restore {
     pub(crate) fn load(table: Table<'_>) -> Result<Self, Error> {
-        Ok(Self { progress: table.read(&[RESTORE], decode_progress)?.unwrap_or_default() })
+        let progress = table.read(&[RESTORE], decode_progress)?.unwrap_or_default();
+        Ok(Self { progress, origin: table.read(&[ORIGIN], Origin::decode)?.unwrap_or_default() })
+    }
+
+    /// Sets the number above which the versions of a new partition start.
+    pub(crate) fn start(&mut self, context: &mut Context<'_>, first_version: u64) {
+        if self.progress.version_base == 0 {
+            self.origin.first_version = first_version.min(MAX_VERSION_BASE);
+            context.put(Bytes::from_static(&[ORIGIN]), self.origin.encode());
+            self.raise_versions(context, self.origin.first_version);
+        }
+    }
+
+    pub(crate) fn note_deleted_keyspace(&mut self, context: &mut Context<'_>) {
+        self.origin.has_deleted_keyspace = true;
+        context.put(Bytes::from_static(&[ORIGIN]), self.origin.encode());
+    }
+
+    /// Whether a keyspace may have existed that the partition no longer has: it was deleted, or a restore, a promotion or a recovery has lost it.
+    pub(crate) fn may_have_lost_keyspace(&self, version: u64) -> bool {
+        let Origin { first_version, has_deleted_keyspace } = self.origin;
+        let is_raised = first_version > 0 && self.progress.version_base > first_version;
+        has_deleted_keyspace || is_raised || version >= first_version + VERSION_GAP
     }
 
     pub(crate) fn progress(&self) -> Progress {

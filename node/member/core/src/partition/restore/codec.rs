@@ -7,8 +7,27 @@ use crate::partition::codec::Records;
 use crate::partition::restore::command::{Command, Progress, Stage, Status};
 
 const RECORD: RecordFormat = RecordFormat { what: "restore", version: 1, usual_bytes: 34 };
+const ORIGIN: RecordFormat = RecordFormat { what: "origin", version: 1, usual_bytes: 10 };
+
+/// The facts from which a partition knows whether a new keyspace can have had a predecessor.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Origin {
+    pub(super) first_version: u64,
+    pub(super) has_deleted_keyspace: bool,
+}
+
+impl Origin {
+    pub(super) fn encode(&self) -> Bytes {
+        ORIGIN.encode(self)
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Result<Self> {
+        ORIGIN.decode(bytes)
+    }
+}
 
 encodings! {
+    struct Origin { first_version: u64, has_deleted_keyspace: bool }
     enum Command {
         1 => Begin { id: u64, time_ms: u64, version_base: u64 },
         2 => Load { id: u64, step: u64, records: Records },

@@ -56,6 +56,7 @@ pub struct Node {
     /// The round that created this replica. Earlier rounds belong to its predecessor.
     created_in_round: u64,
     format_level: u16,
+    first_version: u64,
     disk: DiskState,
     free_bytes: u64,
     ranking: Arc<Ranking>,
@@ -99,6 +100,7 @@ impl Node {
             undurable_base: None,
             created_in_round: 0,
             format_level: 0,
+            first_version: 0,
             disk: DiskState::default(),
             free_bytes: 0,
             ranking: Arc::default(),
@@ -130,6 +132,11 @@ impl Node {
     /// Format level of the newest map. It decides which kinds of entries and messages this replica may write.
     pub fn format_level(&self) -> u16 {
         self.format_level
+    }
+
+    /// Returns [`Map::first_version`].
+    pub fn first_version(&self) -> u64 {
+        self.first_version
     }
 
     /// The fill level of this member's disk.
@@ -164,7 +171,7 @@ impl Node {
 
     /// Takes the format level and this replica's place in the order of elections from the map.
     pub fn follow(&mut self, map: &Map) {
-        self.format_level = map.level;
+        (self.format_level, self.first_version) = (map.level, map.first_version);
         let Some((replicas, leader)) = map.group(self.group) else { return };
         // Outgoing voters rank last, because they would have to transfer leadership again.
         let (stay, go): (Vec<MemberId>, Vec<_>) =

@@ -164,6 +164,11 @@ impl Records {
         self.partition().map_or(index, |partition| partition.version_at(index))
     }
 
+    /// Whether the partition still lacks its [`Command::Start`]. Until then, its versions would equal those of other stores.
+    pub fn awaits_start(&self, node: &Node) -> bool {
+        node.first_version() > 0 && self.partition().is_some_and(|partition| partition.version_at(0) == 0)
+    }
+
     /// Returns the state of the partition's checks. `None` for the map group, and for a replica without usable records.
     pub fn checks(&self, node: &Node) -> Option<&check::Progress> {
         self.partition().filter(|_| !self.are_missing(node)).map(Partition::checks)
@@ -211,7 +216,8 @@ impl Records {
         let Some(partition) = self.partition() else { return false };
         let progress = partition.restore_progress();
         // A recovery can create a partition again, without the record of its restore.
-        let is_awaited = self.awaits_restore && progress.version_base == 0 && node.applied().index < JUMP;
+        let is_awaited =
+            self.awaits_restore && progress.version_base <= node.first_version() && node.applied().index < JUMP;
         progress.is_unfinished() || is_awaited
     }
 

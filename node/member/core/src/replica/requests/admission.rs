@@ -51,6 +51,8 @@ pub fn decide(
     }
     let reply = if !node.leads() || records.is_damaged() {
         replies::not_leader(node)
+    } else if records.awaits_start(node) {
+        Reply::Refused(Refusal::NotLeader { leader: None })
     } else if !is_supported(node, records, operation) {
         // An entry that the group can't apply would stop all its replicas permanently.
         Reply::Refused(Refusal::NoReplica)

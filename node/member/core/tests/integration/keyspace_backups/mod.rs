@@ -3,4 +3,5 @@
 mod compacted;
 mod loads;
 mod moments;
+mod names;
 mod store;

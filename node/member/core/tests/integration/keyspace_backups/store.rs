@@ -16,7 +16,7 @@ use annulus_types::record::{LIST_BYTES, Record};
 use annulus_types::tally::Tally;
 use bytes::Bytes;
 
-const TABLE: TableId = TableId { group: GroupId(1), generation: 1 };
+pub const TABLE: TableId = TableId { group: GroupId(1), generation: 1 };
 /// First key byte of the records of moments. Those of restores and keyspaces follow.
 const MOMENT_RECORD: u8 = 0x0d;
 

@@ -163,7 +163,8 @@ fn a_deleted_keyspace_cancels_its_watches_as_compacted() {
         fixture.poll();
         assert!(!fixture.feed.has_ended(), "the replica could lag");
         assert_eq!((fixture.poll().to, fixture.feed.take_woken()), (None, [stream.id()].into()));
-        assert_eq!(fixture.responses(&mut stream), [Response::Compacted { watch: 0, compacted: 1 }]);
+        let compacted = if is_created_again { 3 } else { 1 };
+        assert_eq!(fixture.responses(&mut stream), [Response::Compacted { watch: 0, compacted }]);
         assert_eq!(stream.next(&mut fixture.feed, &fixture.map, &mut |_| true), Next::End(Ending::Replaced));
     }
 }

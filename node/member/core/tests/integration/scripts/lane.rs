@@ -151,6 +151,8 @@ pub fn members(arguments: &mut Arguments) -> Result<World> {
         cluster,
         epoch: 1,
         replication_factor: ids.len(),
+        wanted_factor: 0,
+        first_version: 0,
         fence: 0,
         level,
         members,

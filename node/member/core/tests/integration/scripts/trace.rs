@@ -327,6 +327,7 @@ fn log_entry(group: GroupId, entry: &LogEntry) -> String {
 fn partition_command(command: Command, clock_ms: u64) -> String {
     match command {
         Command::Configure(configure) => step(configure),
+        Command::Start(first_version) => format!("start above {first_version}"),
         Command::Expire => format!("expire at {clock_ms}ms"),
         Command::Txn(command) => txn_command(&command),
         Command::ExtendLeases => format!("extend leases at {clock_ms}ms"),
