@@ -176,6 +176,7 @@ impl From<Failure> for Status {
             Failure::LeaseExists => Self::LEASE_EXISTS,
             Failure::QuotaExceeded => Self::NO_SPACE,
             Failure::Blocked => Self::TIMED_OUT,
+            Failure::KeyOutsidePrefixes => Self::PERMISSION_DENIED,
             Failure::NoKeyspace => unmet("the keyspace does not exist; create it with `annulus keyspaces create`"),
             Failure::KeyspaceExists => unmet("the keyspace already exists"),
             Failure::TooManyKeyspaces => unmet("the partition is at its limit of keyspaces; delete an unused one"),

@@ -1,6 +1,6 @@
 //! The document that a store replicates next to its map.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
@@ -123,6 +123,12 @@ pub(crate) fn check_rule_name(name: &str) -> Result<(), Invalid> {
 }
 
 impl Policy {
+    /// Returns the namespaces in which each ServiceAccount has rights.
+    pub fn open_namespaces(&self) -> BTreeSet<String> {
+        let subjects = self.rules.values().flat_map(|rule| &rule.subjects);
+        subjects.filter_map(|subject| subject.whole_namespace().map(str::to_owned)).collect()
+    }
+
     /// Returns the first validation error. The size is not checked.
     pub fn validate(&self) -> Result<(), Invalid> {
         self.validate_settings().map_err(|reason| Invalid(reason.to_owned()))?;

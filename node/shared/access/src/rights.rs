@@ -202,6 +202,13 @@ impl RuleIndex {
 
     /// The rights of the subject with this name.
     pub fn rights_of(&self, subject: &str) -> Arc<Rights> {
+        let own = self.named_rights(subject);
+        let namespace = subject.strip_prefix(SERVICE_ACCOUNT_PREFIX).and_then(|account| account.split_once(':'));
+        let shared = namespace.map(|(namespace, _)| self.named_rights(&Subject::all_accounts(namespace).to_string()));
+        shared.filter(|shared| !shared.is_empty()).map_or_else(|| Arc::clone(&own), |shared| own.with(&shared).into())
+    }
+
+    fn named_rights(&self, subject: &str) -> Arc<Rights> {
         let Some(SubjectRules { grants, keyspace, all_keyspaces, rights }) = self.subjects.get(subject) else {
             return Arc::default();
         };

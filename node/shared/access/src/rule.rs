@@ -20,6 +20,9 @@ pub struct Rule {
     pub allow: Vec<Grant>,
 }
 
+/// The name that matches each ServiceAccount of a namespace.
+const ALL_ACCOUNTS: &str = "*";
+
 /// A user, or a ServiceAccount with its namespace. `Display` writes the name that credentials have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -120,6 +123,16 @@ impl Subject {
         Self { user: None, service_account: Some(name.into()), namespace: Some(namespace.into()) }
     }
 
+    /// Creates the subject for all ServiceAccounts of a namespace. Only rights on keys, on locks and on the store apply to it.
+    pub fn all_accounts(namespace: impl Into<String>) -> Self {
+        Self::service_account(namespace, ALL_ACCOUNTS)
+    }
+
+    /// Returns the namespace of [`Self::all_accounts`].
+    pub fn whole_namespace(&self) -> Option<&str> {
+        self.namespace.as_deref().filter(|_| self.service_account.as_deref() == Some(ALL_ACCOUNTS))
+    }
+
     fn validate(&self) -> Result<(), String> {
         let is_name = |name: &str| {
             (1..=MAX_NAME_BYTES).contains(&name.len())
@@ -127,7 +140,9 @@ impl Subject {
         };
         match (&self.user, &self.service_account, &self.namespace) {
             (Some(user), None, None) => check_user_name(user),
-            (None, Some(name), Some(namespace)) if is_name(name) && is_name(namespace) => Ok(()),
+            (None, Some(name), Some(namespace)) if (is_name(name) || name == ALL_ACCOUNTS) && is_name(namespace) => {
+                Ok(())
+            }
             (None, Some(_), Some(_)) => Err(format!(
                 "`serviceAccount` and `namespace` must have 1 to {MAX_NAME_BYTES} lower-case letters, digits, `-` or `.`"
             )),

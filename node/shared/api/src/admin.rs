@@ -3,6 +3,7 @@
 //! The policy itself is defined in `annulus-access`. A client can write the ids of a request as unchecked text.
 
 use annulus_types::id::{ClusterId, MemberId};
+use annulus_types::not_null;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -28,6 +29,9 @@ pub struct Status<Security = Value> {
     pub peer_address: Option<String>,
     #[cfg_attr(test, schemars(required))]
     pub admin_address: Option<String>,
+    /// The addresses to which its three ports are bound. Older releases omit them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listeners: Vec<String>,
     #[serde(default)]
     pub version: String,
     #[cfg_attr(test, schemars(with = "Option<Id<ClusterId>>"))]
@@ -77,8 +81,10 @@ pub struct Bootstrap<Cluster = Id<ClusterId>, Member = Id<MemberId>> {
     /// Number of partitions, a power of two. It cannot be changed later.
     #[cfg_attr(test, schemars(range(min = 1, max = annulus_types::member::MAX_PARTITIONS)))]
     pub partitions: u32,
+    /// Number of replicas of each key. By default, it is the number of members, and rises to 3 as members join.
     #[cfg_attr(test, schemars(range(min = 1, max = annulus_types::member::MAX_REPLICATION_FACTOR)))]
-    pub replication_factor: usize,
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<usize>,
     #[cfg_attr(test, schemars(length(min = 1, max = annulus_types::member::MAX_MEMBERS)))]
     pub members: Vec<NamedMember<Member>>,
 }

@@ -53,6 +53,9 @@ pub struct Moment {
     /// Only on the admin port: whether the store has `clients: Authenticated`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_authenticated: Option<bool>,
+    /// Only on the admin port: the namespaces in which each ServiceAccount has rights. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_namespaces: Vec<String>,
 }
 
 impl Moment {
@@ -69,6 +72,7 @@ impl Moment {
             time_ms: None,
             partitions: None,
             is_authenticated: None,
+            open_namespaces: Vec::new(),
         }
     }
 }

@@ -13,6 +13,9 @@ pub struct Caller {
     pub admin: bool,
     /// Whether the port needs no rights. Then it may end the watches of `/v1`, and the watches and leases of `default`.
     pub open: bool,
+    /// The namespaces in which each ServiceAccount has rights. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_namespaces: Vec<String>,
     /// Whether it sees all names in the reports about the store.
     pub sees_all_names: bool,
     pub metrics: bool,

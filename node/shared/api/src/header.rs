@@ -26,7 +26,7 @@ pub const EPOCH: HeaderName = HeaderName::from_static("annulus-epoch");
 pub const LEADER: HeaderName = HeaderName::from_static("annulus-leader");
 /// Response: the remaining time of a key that expires, in the format of the `ttl` parameter.
 pub const TTL: HeaderName = HeaderName::from_static("annulus-ttl");
-/// Response: the `from` parameter of the next page of records. The last page does not have it.
+/// Response: the `from` parameter of the next page of records, or the `cursor` of a page of keys with status 304. The last page does not have it.
 pub const NEXT: HeaderName = HeaderName::from_static("annulus-next");
 /// Response: the number and the hash of all records of a partition in a moment. Only the last page has it.
 pub const TALLY: HeaderName = HeaderName::from_static("annulus-tally");
@@ -47,6 +47,9 @@ pub const RENEWAL_BY_CLIENT: &str = "renewal=client";
 /// The preference with which a sidecar learns the last revision of each batch of an etcd watch, if the header of that batch has a later one.
 /// An empty fragment precedes the batch, and has that revision in its header.
 pub const BATCH_ENDS: &str = "batch-ends";
+
+/// The preference with which all pages of a listing of keys are one snapshot.
+pub const SNAPSHOT: &str = "snapshot";
 
 /// The preference with which the ring has the header [`ROLE`]. The member then asks the leader of the first partition.
 pub const WITH_ROLE: &str = "role";

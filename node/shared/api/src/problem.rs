@@ -69,7 +69,7 @@ kinds! {
     /// The write would enlarge a prefix beyond its quota.
     QuotaExceeded "quota-exceeded" 403 "The quota of the prefix is used up";
     /// A browser has sent a write for the page of another site.
-    CrossSiteRequest "cross-site-request" 403 "A page of another site may not write";
+    CrossSiteRequest "cross-site-request" 403 "A page of another site may not use the store";
     /// This port does not serve the path.
     UnknownPath "unknown-path" 404 "The path does not exist";
     /// The store has no such member.

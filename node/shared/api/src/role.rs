@@ -54,6 +54,9 @@ pub struct RoleState {
     pub leaders: Vec<String>,
     /// Whether the store has `clients: Authenticated`.
     pub is_authenticated: bool,
+    /// The namespaces in which each ServiceAccount has rights. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_namespaces: Vec<String>,
 }
 
 /// The role in the replicas of one member. It is outdated if they are behind.

@@ -30,6 +30,9 @@ pub struct PodLockWish {
     pub wait_ms: Option<u64>,
     pub mode: Option<String>,
     pub description: Option<String>,
+    /// Whether the request gets the token with which its owner already holds the lock.
+    #[serde(default)]
+    pub reentrant: bool,
     /// The sidecar reads the [`Renewal`] separately, because it also needs that of a request that is otherwise invalid.
     pub renewal: Option<IgnoredAny>,
 }

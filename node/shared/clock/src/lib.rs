@@ -53,6 +53,9 @@ impl BootInstant {
         Self(since_start())
     }
 
+    /// The zero of the clock. It is the same for all processes of a machine.
+    pub const START: Self = Self(Duration::ZERO);
+
     /// Returns the time since this instant.
     pub fn elapsed(self) -> Duration {
         Self::now().saturating_duration_since(self)

@@ -12,6 +12,7 @@
 mod invisible;
 pub mod json;
 mod mistake;
+mod private;
 mod source;
 mod text;
 pub mod units;
@@ -19,6 +20,7 @@ mod wording;
 pub mod yaml;
 
 pub use mistake::Mistake;
+pub use private::create_private_folder;
 pub use source::{Error, load};
 pub use text::other_encoding;
 pub use wording::plain;

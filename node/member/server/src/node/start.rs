@@ -188,7 +188,7 @@ impl Volume {
     fn open(config: &Config, security: &Security) -> Result<Self, Error> {
         let path = config.data.display().to_string();
         let unusable = |source| Error::Data { path: path.clone(), source };
-        std::fs::create_dir_all(&config.data).map_err(unusable)?;
+        annulus_files::create_private_folder(&config.data, |_| true).map_err(unusable)?;
         let disk: Arc<dyn Disk> = Arc::new(Directory::open(&config.data)?);
         if let Some(reason) = quarantine::marked(&config.data).filter(|_| config.on_damage != OnDamage::Stop) {
             let folder = quarantine::set_aside(&config.data).map_err(unusable)?;

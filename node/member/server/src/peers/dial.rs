@@ -103,7 +103,7 @@ pub async fn dial(peers: Peers, member: MemberId) {
                 let error = tokio::select! {
                     error = run_link(accepted, &mut frames, &state, &peers, member) => error,
                     () = moved_away(&mut maps, &peers, member, &in_map, &address) => io::Error::other("the member was removed or has a new address in the map"),
-                    () = restarted_elsewhere(&peers, member, &address) => io::Error::other("the member has restarted with another address"),
+                    () = restarted_elsewhere(&peers, member, &in_map, &address) => io::Error::other("the member has restarted with another address"),
                 };
                 state.set_connected(false);
                 peers.addresses.set_link(member, None);
@@ -159,20 +159,18 @@ async fn moved_away(
 }
 
 /// Waits until the member advertises a new address other than that of the link. A frozen process would keep the link open.
-async fn restarted_elsewhere(peers: &Peers, member: MemberId, link: &str) {
-    let mut known = None;
+async fn restarted_elsewhere(peers: &Peers, member: MemberId, in_map: &str, link: &str) {
+    // The process may freeze before it has advertised an address.
+    let current = || peers.addresses.advertised(member).unwrap_or_else(|| in_map.to_owned());
+    let mut known = current();
     loop {
-        let advertised = peers.addresses.advertised(member);
+        sleep(KEEPALIVE_INTERVAL).await;
+        let advertised = current();
         // Below that level, the new address may be that of a clone.
-        if known.is_some()
-            && advertised != known
-            && advertised.as_deref() != Some(link)
-            && peers.level() >= PROCESS_LEVEL
-        {
+        if advertised != known && advertised != link && peers.level() >= PROCESS_LEVEL {
             return;
         }
         known = advertised;
-        sleep(KEEPALIVE_INTERVAL).await;
     }
 }
 

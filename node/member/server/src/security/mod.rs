@@ -79,6 +79,7 @@ pub(crate) struct InEffect {
     pub(crate) passwords: Arc<annulus_access::Passwords>,
     pub(crate) rules: RuleIndex,
     pub(crate) has_keyspace_rules: bool,
+    pub(crate) open_namespaces: Vec<String>,
     pub(crate) limits: LimitIndex,
     pub(crate) has_limits: bool,
     pub(crate) audit: AuditIndex,
@@ -103,6 +104,7 @@ impl InEffect {
             rules,
             has_keyspace_rules: !keyspace_rules.is_empty()
                 || prefix_rules.values().any(|rule| !rule.is_for_all_keyspaces()),
+            open_namespaces: policy.open_namespaces().into_iter().collect(),
             limits: LimitIndex::new(limits),
             has_limits: !limits.is_empty(),
             audit: AuditIndex::new(audit),

@@ -62,6 +62,12 @@ impl<'t> Value<'t> {
         Some(Self { text: self.text, node: &field.value })
     }
 
+    /// Iterates over the names and values of the fields, if this is an object.
+    pub fn fields(self) -> Option<impl Iterator<Item = (&'t str, Self)>> {
+        let Content::Object(fields) = &self.node.content else { return None };
+        Some(fields.iter().map(move |field| (field.name.as_str(), Self { text: self.text, node: &field.value })))
+    }
+
     /// Iterates over the items, if this is a list.
     pub fn items(self) -> Option<impl Iterator<Item = Self>> {
         let Content::List(items) = &self.node.content else { return None };

@@ -22,6 +22,7 @@ pub(crate) fn status<R: Router>(edge: &Edge<R>) -> Response {
         client_address: Some(status.client_address),
         peer_address: Some(status.peer_address),
         admin_address: Some(status.admin_address),
+        listeners: edge.resources.limits.listeners.iter().map(ToString::to_string).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster: status.cluster.map(|cluster| cluster.to_string()),
         epoch: status.epoch,
@@ -72,7 +73,7 @@ fn first_map(body: &[u8]) -> Result<Map, Problem> {
         peer_address: member.peer_address,
         admin_address: member.admin_address,
     });
-    Map::bootstrap(request.cluster.0, request.partitions, request.replication_factor, members.collect())
+    Map::of_new_store(request.cluster.0, request.partitions, request.replication_factor, members.collect())
         .map_err(|error| Problem::new(Kind::InvalidBootstrap, error.to_string()))
 }
 

@@ -22,8 +22,10 @@ use annulus_types::keyspace::{
 };
 use http::Method;
 use http::request::Parts;
+use tokio::time::Instant;
 
 use super::all_partitions::{deadline, to_all};
+use super::policy;
 use crate::http::protocol::deadline::time_left;
 use crate::http::protocol::failure::{partition_problem, restoring};
 use crate::http::protocol::json::{from_json, respond, to_json};
@@ -63,7 +65,8 @@ pub(crate) async fn handle<R: Router>(
     parts: &Parts,
     body: &mut RequestBody,
 ) -> Result<Response, Problem> {
-    let deadline = deadline(edge, parts.uri.query())?;
+    let [timeout, keep_rules] = query::parameters(parts.uri.query(), ["timeout", "keep_rules"])?;
+    let (deadline, keeps_rules) = (Instant::now() + edge.timeout(timeout)?, query::flag("keep_rules", keep_rules)?);
     let name: Name = query::segment(Route::AdminKeyspace.parameter(parts.uri.path()))?.parse().map_err(invalid)?;
     let changes = match parts.method {
         Method::POST | Method::PATCH => from_json(&edge.resources.read_body(body, MAX_BODY_BYTES).await?.0)?,
@@ -86,6 +89,15 @@ pub(crate) async fn handle<R: Router>(
         let reply = edge.router.submit(partition.group(), Operation::Keyspace(request), time_left(deadline)).await;
         status_of(&name, reply)
     };
+    // The rights go first. After a failure in between, the old rules would otherwise apply to the next keyspace with this name.
+    let read = Request::Read(name.clone(), Read::Status, Consistency::Linearizable);
+    if parts.method == Method::DELETE && !keeps_rules {
+        match submit(read).await {
+            Ok(_) => remove_rights(edge, &name).await?,
+            Err(problem) if problem.kind() == Kind::KeyspaceNotFound => {}
+            Err(problem) => return Err(problem),
+        }
+    }
     let status = submit(request.clone()).await;
     let is_deleted = parts.method == Method::DELETE && status.is_ok();
     let status = match status {
@@ -103,19 +115,25 @@ pub(crate) async fn handle<R: Router>(
     };
     let (status, id) = status?;
     if is_deleted {
-        let (kind, message) =
-            (EventKind::Keyspace.name().to_owned(), format!("the keyspace `{name}` is deleted, with all its keys"));
-        edge.resources.activity.journal.add_event(Event {
-            time_ms: Clock::wall_ms(),
-            kind,
-            members: Vec::new(),
-            message,
-        });
+        record(edge, format!("the keyspace `{name}` is deleted, with all its keys"));
     }
     Ok(respond(&to_body(&status, id, partition)))
 }
 
-/// Whether the store serves `default` to clients without a rule.
+async fn remove_rights<R: Router>(edge: &Edge<R>, name: &Name) -> Result<(), Problem> {
+    let rules = policy::remove_rights_on(edge, name.as_str()).await?;
+    if !rules.is_empty() {
+        record(edge, format!("the rights on the keyspace `{name}` are removed from {} access rules", rules.len()));
+    }
+    Ok(())
+}
+
+fn record<R>(edge: &Edge<R>, message: String) {
+    let (time_ms, kind) = (Clock::wall_ms(), EventKind::Keyspace.name().to_owned());
+    edge.resources.activity.journal.add_event(Event { time_ms, kind, members: Vec::new(), message });
+}
+
+/// Whether the store serves `default` to clients without credentials.
 pub(crate) fn is_open<R>(edge: &Edge<R>) -> bool {
     edge.resources.security.in_effect().clients == Clients::Open
 }

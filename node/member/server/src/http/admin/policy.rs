@@ -1,12 +1,13 @@
 //! `GET` and `PUT /admin/v1/policy`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use annulus_access::{FullPolicy, KeyspaceRule, MAX_POLICY_BYTES, MemberTlsStep};
 use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
-use annulus_core::map::level::{INSIGHT_LEVEL, PASSWORD_LEVEL};
+use annulus_core::map::level::{INSIGHT_LEVEL, PASSWORD_LEVEL, UPDATED_LEVEL};
 use annulus_core::map::policy::{NAMED_KEYSPACE_LEVEL, Outcome, POLICY_LEVEL, Record, Replace};
 use annulus_core::partition::keyspace::KEYSPACE_LEVEL;
 use annulus_http::response::content;
@@ -28,6 +29,8 @@ use crate::security::{InEffect, follow};
 
 /// The body may have white space.
 const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
+/// Number of attempts at a change of this member, while clients change the policy too.
+const MAX_ATTEMPTS: usize = 16;
 
 /// A format level, and the part of a policy that needs it.
 type Requirement = (u16, &'static str);
@@ -94,21 +97,52 @@ pub(crate) async fn put<R: Router>(
     if to > from {
         check_members(edge, from, to).await?;
     }
-    let replace = Replace { fence: Some(fence), base, record: Record::new(base + 1, document) };
+    replace(edge, Some(fence), base, document).await?;
+    Ok(version(base + 1))
+}
+
+/// Stores the document as the successor of the version `base`.
+async fn replace<R: Router>(edge: &Edge<R>, fence: Option<u64>, base: u64, document: Bytes) -> Result<(), Problem> {
+    let replace = Replace { fence, base, record: Record::new(base + 1, document) };
     match map_group::submit(edge, Operation::ReplacePolicy(replace)).await? {
         Reply::PolicyReplaced(Outcome::Replaced) => {
             // If this fails, the member applies the policy a moment later, like the others.
             let _ = follow::refresh(&edge.resources.security, &*edge.router).await;
-            Ok(version(base + 1))
+            Ok(())
         }
         Reply::PolicyReplaced(Outcome::Conflict(current)) => Err(changed(base, current)),
         Reply::PolicyReplaced(Outcome::StaleFence(highest)) => {
-            Err(map_group::refused(&Refusal::StaleFence { given: fence, highest }))
+            Err(map_group::refused(&Refusal::StaleFence { given: fence.unwrap_or_default(), highest }))
         }
         Reply::OutcomeUnknown(cause) => {
             Err(Problem::new(Kind::OutcomeUnknown, format!("{cause}; read the policy again")).because(cause.name()))
         }
         reply => Err(map_group::failure_problem(&reply)),
+    }
+}
+
+/// Removes the rights on a keyspace from all rules. Returns the names of the rules that had some.
+pub(super) async fn remove_rights_on<R: Router>(edge: &Edge<R>, keyspace: &str) -> Result<BTreeSet<String>, Problem> {
+    let mut attempts = 0;
+    loop {
+        let current = current(edge).await?;
+        let (base, stored, name) = (current.version(), edge.resources.security.document(&current), keyspace.to_owned());
+        let (names, document) = in_background(move || {
+            let mut parts = decode(&stored)?;
+            let whole = parts.keyspace_rules.extract_if(.., |_, rule| rule.keyspace == name).map(|(name, _)| name);
+            let prefixes = parts.prefix_rules.extract_if(.., |_, rule| rule.keyspace == name).map(|(name, _)| name);
+            let names: BTreeSet<String> = whole.chain(prefixes).collect();
+            Ok((names, parts.encode()))
+        })
+        .await?;
+        if names.is_empty() {
+            return Ok(names);
+        }
+        attempts += 1;
+        match replace(edge, None, base, document).await {
+            Err(problem) if problem.kind() == Kind::PolicyChanged && attempts < MAX_ATTEMPTS => {}
+            result => return result.map(|()| names),
+        }
     }
 }
 
@@ -172,6 +206,9 @@ fn parse(body: &[u8], current: &InEffect) -> Result<(Bytes, MemberTlsStep, Optio
 }
 
 fn requirement(document: &Document) -> Option<Requirement> {
+    if !document.policy.open_namespaces().is_empty() {
+        return Some((UPDATED_LEVEL, "a rule for all ServiceAccounts of a namespace"));
+    }
     if document.has_prefixes_or_passwords() {
         return Some((
             PASSWORD_LEVEL,

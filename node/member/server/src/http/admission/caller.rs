@@ -62,6 +62,8 @@ pub(crate) struct KeyspaceAccess {
 }
 
 impl KeyspaceAccess {
+    const OPEN_DEFAULT: Self = Self { name: keyspace::Name::DEFAULT, may_write: true, prefixes: None, creates: true };
+
     fn new(name: keyspace::Name, keys: &Arc<Rights>) -> Self {
         let may_write = keys.allows_any(Can::Write);
         let is_whole = keys.allows(Can::Read, b"") && may_write == keys.allows(Can::Write, b"");
@@ -110,20 +112,26 @@ impl Caller {
         if self.may(can, name) { Ok(()) } else { Err(self.forbidden(can)) }
     }
 
-    /// Returns the keyspace of the caller's rule. In an open store, all other callers share `default`.
+    /// Returns the keyspace of the caller's rule. In an open store, callers without credentials share `default`. A subject gets it only on
+    /// request, because one that has lost its rule would otherwise continue where every client reads.
     pub(crate) fn keyspace(&self) -> Result<KeyspaceAccess, Problem> {
-        let Some(name) = self.keyspace.clone().or(self.is_unrestricted.then_some(keyspace::Name::DEFAULT)) else {
-            let subject = self.subject().unwrap_or_default();
-            let detail = format!(
-                "no access rule gives `{subject}` a keyspace; add one with `annulus access apply`; nothing was changed"
-            );
-            return Err(Problem::new(Kind::Forbidden, detail).with("subject", subject));
-        };
-        let is_open = self.is_unrestricted && name == keyspace::Name::DEFAULT;
-        Ok(match self.rights.in_keyspace().filter(|_| !is_open) {
-            Some((_, keys)) => KeyspaceAccess::new(name, keys),
-            None => KeyspaceAccess { name, may_write: is_open, prefixes: None, creates: is_open },
-        })
+        let is_shared = self.subject.is_none() || self.keyspace == Some(keyspace::Name::DEFAULT);
+        match self.keyspace.clone().zip(self.rights.in_keyspace()) {
+            _ if self.is_unrestricted && is_shared => Ok(KeyspaceAccess::OPEN_DEFAULT),
+            Some((name, (_, keys))) => Ok(KeyspaceAccess::new(name, keys)),
+            None => {
+                let subject = self.subject().unwrap_or_default();
+                let shared = if self.is_unrestricted {
+                    ", or send no credentials to use the public keyspace `default`"
+                } else {
+                    ""
+                };
+                let detail = format!(
+                    "no access rule gives `{subject}` a keyspace; add one with `annulus access apply`{shared}; nothing was changed"
+                );
+                Err(Problem::new(Kind::Forbidden, detail).with("subject", subject))
+            }
+        }
     }
 
     /// Returns its rights on the keys of every keyspace that a call names.
@@ -146,7 +154,9 @@ impl Caller {
     /// Like [`Self::named_keyspace`], without the rules for all keyspaces.
     fn granted_by_name(&self, rules: &RuleIndex, name: &keyspace::Name) -> Result<KeyspaceAccess, Problem> {
         let subject = self.subject().unwrap_or_default();
-        let own = self.keyspace().ok().filter(|own| own.name == *name);
+        let is_without_rule = self.is_unrestricted && self.keyspace.is_none();
+        let own = self.keyspace().ok().or(is_without_rule.then_some(KeyspaceAccess::OPEN_DEFAULT));
+        let own = own.filter(|own| own.name == *name);
         let allows = |can| rules.allows_on_request(subject, name.as_str(), can);
         match own {
             Some(own) if allows(Can::Write) => Ok(KeyspaceAccess { may_write: true, prefixes: None, ..own }),

@@ -116,7 +116,7 @@ pub(super) fn check_rate(visit: &Visit<'_>) -> Result<(), Problem> {
     Err(Problem::temporary(Kind::RateLimited, detail).with("subject", subject).with("limit", limit))
 }
 
-/// Rejects a write that the page of another site has caused. A page at a member's own name is trusted.
+/// Rejects a request that the page of another site has caused. A page at a member's own name is trusted.
 fn check_site<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<(), Problem> {
     cross_site::check(parts, |origin| {
         let is_member =

@@ -1,25 +1,23 @@
 //! Creates, shows, extends and ends moments. [`annulus_core::moment`] explains the protocol.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use annulus_api::Id;
 use annulus_api::backup::{self as api, DEFAULT_KEEP_MS, Keep, MAX_KEEP_MS, MomentList, MomentPartition};
 use annulus_core::id::MomentId;
-use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::moment::{Coordinator, Created, Failure, Parameters, Requests};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::moment::Created;
 use annulus_core::partition::moment::{self, Command, Moment, Read, Request};
 use annulus_http::response::empty;
 use annulus_http::{Kind, Problem, RequestBody, Response};
-use futures_util::future::join_all;
 use http::StatusCode;
-use tokio::time::{Instant, sleep, timeout_at};
 
 use super::shared::{fractional_ms, leader_addresses, problem_of, read_json};
 use crate::http::admin::all_partitions::{deadline, to_all};
 use crate::http::admin::keyspaces::is_open;
 use crate::http::protocol::failure;
 use crate::http::protocol::json::respond;
+use crate::http::reads::new_moment::{self, New};
 use crate::http::state::edge::Edge;
 use crate::http::state::port::Port;
 use crate::router::Router;
@@ -28,8 +26,6 @@ use crate::router::Router;
 const MAX_CLIENT_MOMENTS: u32 = 8;
 /// The limit of the admin port is higher, so that clients can't prevent backups.
 const MAX_MOMENTS: u32 = 16;
-/// Range of the random delay between attempts, in milliseconds. Writes catch up, and two members stop interrupting each other.
-const RETRY_DELAY_MS: std::ops::Range<u64> = 20..80;
 
 async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut RequestBody) -> Result<u64, Problem> {
     let keep_ms = read_json::<_, Keep>(edge, body).await?.keep_ms.unwrap_or(DEFAULT_KEEP_MS);
@@ -49,79 +45,10 @@ pub(super) async fn create<R: Router>(
 ) -> Result<Response, Problem> {
     let (deadline, keep_ms) = (deadline(edge, query)?, read_keep_ms(edge, body).await?);
     let max_moments = if edge.port == Port::Admin { MAX_MOMENTS } else { MAX_CLIENT_MOMENTS };
-    // Concurrent attempts would interrupt each other.
-    let _turn = timeout_at(deadline, edge.resources.new_moment.lock()).await.map_err(|_| {
-        Problem::temporary(Kind::Overloaded, "too many requests for moments are waiting; nothing was changed")
-    })?;
-    let (mut attempts, mut interruptions) = (0, 0);
-    loop {
-        attempts += 1;
-        let (id, partitions) = (MomentId(rand::random()), edge.map()?.partitions());
-        let failure = match attempt(edge, Parameters { id, partitions, keep_ms, max_moments, interruptions }).await {
-            Ok((Created { parts, pause }, time_ms)) => {
-                let moment = describe(edge, &parts, keep_ms, Some(time_ms))?;
-                return Ok(respond(&api::Moment {
-                    pause_ms: Some(fractional_ms(pause)),
-                    attempts: Some(attempts),
-                    ..moment
-                }));
-            }
-            Err(failure) => failure,
-        };
-        tracing::debug!(?failure, attempts, "an attempt at a moment has failed");
-        interruptions += u32::from(failure == Failure::Interrupted);
-        let delay = Duration::from_millis(rand::random_range(RETRY_DELAY_MS));
-        let is_final = matches!(
-            failure,
-            Failure::TooMany | Failure::Unavailable(Reply::Refused(Refusal::Restoring | Refusal::NotPrimary(_)))
-        );
-        if is_final || Instant::now() + delay >= deadline {
-            return Err(failure_problem(&failure, max_moments));
-        }
-        sleep(delay).await;
-    }
-}
-
-/// Runs one attempt. Also returns the Unix time of the pause.
-async fn attempt<R: Router>(edge: &Edge<R>, parameters: Parameters) -> Result<(Created, u64), Failure> {
-    let (mut coordinator, mut time_ms) = (Coordinator::new(parameters), 0);
-    loop {
-        let Requests { delay, timeout, operations } = coordinator.requests();
-        if !delay.is_zero() {
-            sleep(delay).await;
-        }
-        if coordinator.is_pausing() {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            time_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-        }
-        let until = Instant::now() + timeout;
-        let replies = join_all(operations.into_iter().map(|(partition, operation)| async move {
-            let reply = timeout_at(until, edge.router.submit(partition.group(), operation, timeout)).await;
-            reply.unwrap_or(Reply::Refused(Refusal::TimedOut))
-        }));
-        if let Some(result) = coordinator.advance(replies.await) {
-            return result.map(|created| (created, time_ms));
-        }
-    }
-}
-
-fn failure_problem(failure: &Failure, max_moments: u32) -> Problem {
-    let cause = match failure {
-        Failure::TooMany => {
-            let detail = format!(
-                "the store already has {max_moments} moments, including those of running and interrupted backups; end one \
-                 with `DELETE /v1/moments/ID`, or wait until one expires; nothing was changed"
-            );
-            return Problem::temporary(Kind::TooManyMoments, detail).with("limit", max_moments);
-        }
-        Failure::Unavailable(reply @ Reply::Refused(_)) => return problem_of(reply),
-        Failure::Unavailable(_) => "a partition lost its leader, or had an undecided transaction",
-        Failure::Interrupted => "the partitions did not pause at the same time, or this standby was between two points",
-    };
-    Problem::temporary(
-        Kind::TimedOut,
-        format!("{cause}; no moment was created; repeat the request with a longer `timeout`"),
-    )
+    let New { created: Created { parts, pause }, time_ms, attempts } =
+        new_moment::create(edge, || MomentId(rand::random()), keep_ms, max_moments, deadline).await?;
+    let moment = describe(edge, &parts, keep_ms, Some(time_ms))?;
+    Ok(respond(&api::Moment { pause_ms: Some(fractional_ms(pause)), attempts: Some(attempts), ..moment }))
 }
 
 fn describe<R: Router>(
@@ -144,7 +71,8 @@ fn describe<R: Router>(
     }
     let partitions = parts.iter().zip(leader_addresses(edge, &map)).map(partition).collect();
     let (cluster, is_authenticated) = (Some(Id(map.cluster)), Some(!is_open(edge)));
-    Ok(api::Moment { cluster, time_ms, partitions: Some(partitions), is_authenticated, ..moment })
+    let open_namespaces = edge.resources.security.in_effect().open_namespaces.clone();
+    Ok(api::Moment { cluster, time_ms, partitions: Some(partitions), is_authenticated, open_namespaces, ..moment })
 }
 
 /// Returns the moments that are readable in all partitions.
@@ -155,7 +83,7 @@ async fn readable<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<BTre
         let Reply::Moment(moment::Response::Moments { clock_ms, moments }) = reply else {
             return Err(problem_of(reply));
         };
-        for part in moments.iter().filter(|part| part.is_settled) {
+        for part in moments.iter().filter(|part| part.is_settled && !part.id.is_of_listings()) {
             let new = || (0, api::Moment::new(part.id, u64::MAX, 0));
             let (count, moment) = found.entry(part.id).or_insert_with(new);
             *count += 1;

@@ -126,8 +126,8 @@ async fn has_only_unused_default<R: Router>(
     let Reply::Keyspace(keyspace::Response { header, result }) = &reply else { return Err(problem_of(&reply)) };
     let Ok(keyspace::Output::Status(status)) = result else { return Ok(false) };
     // After a restore or a recovery, the first revision of a keyspace is its id.
-    let first_revision = if header.id >= VERSION_GAP { header.id } else { 1 };
-    let is_unused = (status.revision, status.bytes, status.settings) == (first_revision, 0, Settings::default());
+    let is_first = status.revision == 1 || (header.id >= VERSION_GAP && status.revision == header.id);
+    let is_unused = is_first && (status.bytes, status.settings) == (0, Settings::default());
     Ok(is_unused && header.id < moment.version)
 }
 

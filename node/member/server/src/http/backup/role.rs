@@ -183,6 +183,7 @@ fn describe<R: Router>(edge: &Edge<R>, statuses: &[Status]) -> Result<Response, 
         closed_by: highest(|status| if let Role::Closed { run, .. } = status.role { run } else { 0 }),
         leaders: leader_addresses(edge, &map),
         is_authenticated: !is_open(edge),
+        open_namespaces: edge.resources.security.in_effect().open_namespaces.clone(),
     }))
 }
 

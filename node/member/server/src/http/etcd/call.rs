@@ -9,6 +9,7 @@ use annulus_api::activity::Client;
 use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::level::REQUEST_LIMITS_LEVEL;
+use annulus_core::map::level::UPDATED_LEVEL;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::keyspace::{
     self, Command, Failure, Header, KEYSPACE_LEVEL, KeyRange, LeaseId, Name, Output, Read, Request, RequestLimits,
@@ -185,11 +186,14 @@ impl<R: Router> Call<R> {
     }
 
     /// Sends a request to the keyspace. A write is visible to all linearizable reads when this returns.
-    pub(super) async fn submit(&self, request: Request) -> Result<keyspace::Response, Status> {
+    pub(super) async fn submit(&self, mut request: Request) -> Result<keyspace::Response, Status> {
         if matches!(request, Request::Write(..)) && !self.may_write {
             return Err(self.credentials.forbid(&self.edge.resources, "the subject may only read its keyspace"));
         }
         if let Some(rights) = &self.prefixes {
+            if self.edge.router.map().is_some_and(|map| map.level >= UPDATED_LEVEL) {
+                prefixes::restrict_revocation(rights, &mut request);
+            }
             let leases = prefixes::check(rights, &request).ok_or_else(|| self.forbid_key())?;
             let leases = stream::iter(leases.into_iter().map(Ok));
             Box::pin(leases.try_for_each_concurrent(LEASE_CHECKS, |lease| self.check_lease(rights, lease))).await?;
@@ -202,6 +206,9 @@ impl<R: Router> Call<R> {
             }
             request => self.send(request, self.timeout()).await?,
         };
+        if response.result == Err(Failure::KeyOutsidePrefixes) {
+            return Err(self.forbid_key());
+        }
         if let (Err(Failure::NoKeyspace), Some(request)) = (&response.result, copy) {
             response = Box::pin(self.send_to_new_keyspace(request)).await?.unwrap_or(response);
         }

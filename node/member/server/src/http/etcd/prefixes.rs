@@ -4,6 +4,7 @@
 
 use annulus_access::{Can, Rights};
 use annulus_core::partition::keyspace::{Action, Command, End, KeyRange, LeaseId, Read, Request, Txn};
+use bytes::Bytes;
 
 /// Whether the right applies to all keys of a range.
 pub(super) fn allows(rights: &Rights, can: Can, KeyRange { start, end }: &KeyRange) -> bool {
@@ -11,6 +12,16 @@ pub(super) fn allows(rights: &Rights, can: Can, KeyRange { start, end }: &KeyRan
         End::Single => rights.allows(can, start),
         End::Before(end) => rights.allows_range(can, start, Some(end)),
         End::Open => rights.allows_range(can, start, None),
+    }
+}
+
+/// Makes the partition check the keys of a lease that is revoked. After a check at the edge, another client could attach one more key.
+pub(super) fn restrict_revocation(rights: &Rights, request: &mut Request) {
+    if let Request::Write(_, command) = request
+        && let Command::Revoke(lease) = *command
+    {
+        let prefixes = rights.within(Can::Write, b"").into_iter().map(Bytes::copy_from_slice);
+        *command = Command::RevokeWithin(lease, prefixes.collect());
     }
 }
 
@@ -23,7 +34,7 @@ pub(super) fn check(rights: &Rights, request: &Request) -> Option<Vec<LeaseId>> 
         }
         Request::Write(_, Command::Revoke(lease)) => return Some(vec![*lease]),
         Request::Write(_, Command::KeepAlive(leases)) => return Some(leases.clone()),
-        Request::Write(_, Command::Grant { .. }) => true,
+        Request::Write(_, Command::Grant { .. } | Command::RevokeWithin(..)) => true,
         Request::Write(..) => rights.allows(Can::Write, b""),
         // A view continues a transaction that was checked. The handler checks the keys that a lease returns.
         Request::Read(_, Read::Status | Read::Page(..) | Read::Values(..) | Read::Await(_) | Read::Lease { .. }, _) => {

@@ -19,6 +19,7 @@ pub(super) fn handle<R>(edge: &Edge<R>, view: &View<'_>, query: Option<&str>) ->
         subject: caller.subject().map(str::to_owned),
         admin: is_admin(edge, caller),
         open: caller.is_unrestricted(),
+        open_namespaces: edge.resources.security.in_effect().open_namespaces.clone(),
         sees_all_names: view.sees_all,
         metrics: caller.may(Can::Metrics, b""),
         keys: KeyRights { read: prefixes(Can::Read), write: prefixes(Can::Write) },

@@ -49,7 +49,7 @@ pub(crate) async fn handle<R: Router>(
     let caller = visit.caller();
     let claim = Claim::of(caller, headers)?;
     let max_keys = MAX_SCAN_KEYS.to_string();
-    let request =
+    let mut request =
         ListRequest::<Item>::read(edge, caller, Can::Write, [prefix, limit.or(Some(&max_keys)), None, None, timeout])?;
     // Otherwise the response would report success while keys with the prefix remain.
     caller.check(Can::Write, &request.prefix)?;

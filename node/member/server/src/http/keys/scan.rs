@@ -4,9 +4,9 @@
 //! part of it.
 
 use annulus_access::Can;
-use annulus_api::{key as api, text};
+use annulus_api::{header, key as api, text};
 use annulus_core::map::level::SIZES_LEVEL;
-use annulus_core::partition::{Item, MAX_KEY_BYTES};
+use annulus_core::partition::{Consistency, Item, MAX_KEY_BYTES};
 use annulus_http::response::empty;
 use annulus_http::{Problem, Response};
 use base64::Engine;
@@ -43,6 +43,8 @@ pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: 
         let start = query::name("start", start, MAX_KEY_BYTES)?;
         request.query.start_at(&start);
     }
+    let is_current = request.query.consistency != Consistency::Stale && moment.is_none();
+    request.starts_snapshot = is_current && cursor.is_none() && header::prefers(&parts.headers, header::SNAPSHOT);
     let known = parts.headers.get_all(IF_NONE_MATCH);
     // Members of older releases return no sizes, so the values are read instead.
     let reads_values = values || (sizes && edge.map()?.level < SIZES_LEVEL);
@@ -54,15 +56,17 @@ pub(crate) async fn handle<R: Router>(edge: &Edge<R>, visit: &Visit<'_>, parts: 
         count(Work { bytes: 0, ..page.work() });
         let tag = tag(&page);
         if is_known(&known, &tag) {
-            return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
+            request.note_page(edge, &page);
+            return Ok(not_modified(page.cursor, tag));
         }
     }
     (request.query.values, request.query.sizes) = (reads_values, sizes && !reads_values);
     let page = request.page(edge).await?;
+    request.note_page(edge, &page);
     let tag = tag(&page);
     if is_known(&known, &tag) {
         count(Work { bytes: 0, ..page.work() });
-        return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
+        return Ok(not_modified(page.cursor, tag));
     }
     count(page.work());
     let response = page.respond(match (values, sizes) {
@@ -88,6 +92,14 @@ fn tag(page: &page::Page<Item>) -> String {
     }
     hash.update([u8::from(page.cursor.is_some())]);
     format!("\"{}\"", URL_SAFE_NO_PAD.encode(&hash.finalize()[..16]))
+}
+
+/// The cursor that the client knows can lead to an earlier snapshot, so it gets the new one.
+fn not_modified(cursor: Option<String>, tag: String) -> Response {
+    let mut response = with_tag(empty(StatusCode::NOT_MODIFIED), tag);
+    let cursor = cursor.map(|cursor| HeaderValue::try_from(cursor).expect("base64 is visible ASCII"));
+    response.headers_mut().extend(cursor.map(|cursor| (header::NEXT, cursor)));
+    response
 }
 
 fn with_tag(mut response: Response, tag: String) -> Response {

@@ -45,7 +45,7 @@ pub(crate) async fn list<R: Router>(
     query: Option<&str>,
 ) -> Result<Response, Problem> {
     let parameters = query::parameters(query, ["prefix", "limit", "cursor", "consistency", "timeout"])?;
-    let request = ListRequest::<View>::read(edge, visit.caller(), Can::Inspect, parameters)?;
+    let mut request = ListRequest::<View>::read(edge, visit.caller(), Can::Inspect, parameters)?;
     let page = request.page(edge).await?;
     visit.sample().count_work(page.work());
     page.respond(|part, _, view| write_fields(part, &lock_json(view)).map(|()| None))

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use annulus_access::Can;
 use annulus_clock::BootInstant;
-use annulus_core::changes::Space;
-use annulus_core::id::{GroupId, MemberId, MomentId};
+use annulus_core::changes::{Position, Space};
+use annulus_core::id::{GroupId, MemberId};
 use annulus_core::listing::{self, Call, Content, Error, Host, Limits, Listing, Next, Query};
 use annulus_core::map::Map;
+use annulus_core::map::level::UPDATED_LEVEL;
 use annulus_core::partition::Consistency;
 use annulus_core::partition::standby::STANDBY_LEVEL;
 use annulus_core::time;
@@ -20,12 +21,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 
-use super::cursor;
+use super::cursor::{self, Source};
 use super::page::Page;
+use super::snapshots;
 use super::standby_reads::{ATTEMPTS, GONE, STANDBY, last_point};
 use crate::http::admission::caller::Caller;
 use crate::http::protocol::{failure, query};
 use crate::http::state::edge::Edge;
+use crate::http::state::snapshots::Snapshot;
 use crate::http::watch::access::scope_of_listing;
 use crate::router::Router;
 
@@ -34,8 +37,12 @@ pub(crate) struct ListRequest<T> {
     /// The query has the parts of it that the caller may see.
     pub(crate) prefix: Bytes,
     pub(crate) query: Query,
-    /// The point of a standby that the previous page has read.
-    point: Option<MomentId>,
+    /// The state that the previous page has read.
+    source: Source,
+    /// Whether this is the first page, and all pages must be one snapshot.
+    pub(crate) starts_snapshot: bool,
+    /// The positions at which a watch starts. Those of a read in a moment are later than its keys.
+    before_snapshot: Option<Vec<Position>>,
     deadline: Instant,
     content: PhantomData<T>,
 }
@@ -84,22 +91,67 @@ impl<T: Content> ListRequest<T> {
         let deadline = Instant::now() + edge.timeout(timeout)?;
         let cluster = edge.map()?.cluster;
         let cursor = cursor.map(|cursor| cursor::read(Self::CURSORS, cluster, &prefix, cursor)).transpose()?;
-        let (after, point) = cursor.unzip();
-        let point = point.flatten().filter(|_| T::SPACE == Space::Keys && consistency == Consistency::Stale);
+        let (after, source) = cursor.unzip();
+        let source = match source.filter(|_| T::SPACE == Space::Keys) {
+            Some(Source::Point(_)) if consistency != Consistency::Stale => Source::Current,
+            source => source.unwrap_or(Source::Current),
+        };
         let query = Query { prefixes, after, limit, values: false, sizes: false, consistency, moment: None };
-        Ok(Self { prefix, query, point, deadline, content: PhantomData })
+        Ok(Self {
+            prefix,
+            query,
+            source,
+            starts_snapshot: false,
+            before_snapshot: None,
+            deadline,
+            content: PhantomData,
+        })
     }
 
-    /// Reads the requested page.
-    pub(crate) async fn page<R: Router>(&self, edge: &Edge<R>) -> Result<Page<T>, Problem> {
+    /// Reads the requested page. A second call reads the same snapshot.
+    pub(crate) async fn page<R: Router>(&mut self, edge: &Edge<R>) -> Result<Page<T>, Problem> {
         let map = edge.map()?;
         let mut member = Member { router: &*edge.router, room: edge.resources.memory.reserve(0)? };
-        let (listing::Page { items, more, positions }, point) = self.run_at_any_role(edge, &map, &mut member).await?;
+        let (mut page, mut source) = match self.source {
+            Source::Snapshot(snapshot) => (self.run_in(edge, snapshot, &map, &mut member).await?, self.source),
+            _ => self.run_at_any_role(edge, &map, &mut member).await?,
+        };
+        let positions = self.before_snapshot.clone().unwrap_or_else(|| std::mem::take(&mut page.positions));
+        if self.starts_snapshot && page.more && map.level >= UPDATED_LEVEL {
+            page.items = Vec::new();
+            member.shrink_to(0);
+            let snapshot = snapshots::begin(edge, self.deadline.into()).await?;
+            (page, source) = (self.run_in(edge, snapshot, &map, &mut member).await?, Source::Snapshot(snapshot));
+            (self.source, self.starts_snapshot, self.before_snapshot) = (source, false, Some(positions.clone()));
+        }
+        let listing::Page { items, more, .. } = page;
         let last = items.last().filter(|_| more);
-        let cursor = last.map(|(last, _)| cursor::write(Self::CURSORS, map.cluster, &self.prefix, last, point));
+        let cursor = last.map(|(last, _)| cursor::write(Self::CURSORS, map.cluster, &self.prefix, last, source));
         let id = edge.resources.watches.id_of_listing(&*edge.router, &map, &positions).await;
         let scope = scope_of_listing(T::SPACE, &self.prefix, &self.query.prefixes);
         Ok(Page { items, cursor, id: format!("{}{scope}", String::from_utf8_lossy(&id)), room: member.room })
+    }
+
+    async fn run_in<R: Router>(
+        &self,
+        edge: &Edge<R>,
+        snapshot: Snapshot,
+        map: &Arc<Map>,
+        host: &mut dyn Host,
+    ) -> Result<listing::Page<T>, Problem> {
+        let query =
+            Query { moment: Some(snapshot.moment), consistency: Consistency::Linearizable, ..self.query.clone() };
+        self.run(edge, query, Arc::clone(map), host).await.map_err(|error| match error {
+            Error::Read(reply) if *reply == GONE => snapshots::ended(),
+            error => Self::problem(edge, &error),
+        })
+    }
+
+    /// Notes that the client gets this page, which determines the lifetime of its snapshot.
+    pub(crate) fn note_page<R: Router>(&self, edge: &Edge<R>, page: &Page<T>) {
+        if let Source::Snapshot(snapshot) = self.source {
+            snapshots::note_page(edge, snapshot, self.before_snapshot.is_some(), page.cursor.is_none());
+        }
     }
 
     /// Also returns the point that a stale listing has read at a standby.
@@ -108,17 +160,17 @@ impl<T: Content> ListRequest<T> {
         edge: &Edge<R>,
         map: &Arc<Map>,
         host: &mut dyn Host,
-    ) -> Result<(listing::Page<T>, Option<MomentId>), Problem> {
+    ) -> Result<(listing::Page<T>, Source), Problem> {
         let is_stale = T::SPACE == Space::Keys && self.query.consistency == Consistency::Stale;
-        if self.point.is_some() {
+        let previous = if let Source::Point(point) = self.source { Some(point) } else { None };
+        if previous.is_some() {
             edge.check_level(STANDBY_LEVEL, "the cursor of a standby").await?;
         }
-        let (mut query, mut point) =
-            (Query { moment: self.point.or(self.query.moment), ..self.query.clone() }, self.point);
+        let (mut query, mut point) = (Query { moment: previous.or(self.query.moment), ..self.query.clone() }, previous);
         for _ in 0..=ATTEMPTS {
             match self.run(edge, query.clone(), Arc::clone(map), host).await {
-                Ok(page) => return Ok((page, point)),
-                Err(Error::Read(reply)) if *reply == GONE && self.point.is_some() => return Err(point_ended()),
+                Ok(page) => return Ok((page, point.map_or(Source::Current, Source::Point))),
+                Err(Error::Read(reply)) if *reply == GONE && previous.is_some() => return Err(point_ended()),
                 Err(Error::Read(reply)) if is_stale && (*reply == STANDBY || *reply == GONE) => {}
                 Err(error) => return Err(Self::problem(edge, &error)),
             }

@@ -3,5 +3,7 @@
 mod cursor;
 pub(super) mod listing;
 pub(super) mod moment_reads;
+pub(super) mod new_moment;
 pub(super) mod page;
+mod snapshots;
 pub(super) mod standby_reads;

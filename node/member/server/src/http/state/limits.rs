@@ -1,5 +1,6 @@
 //! Limits and timeouts of the HTTP server.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use annulus_core::map::MAX_MEMBERS;
@@ -56,6 +57,8 @@ pub struct Limits {
     pub watches: WatchLimits,
     /// Whether the client port serves the web console.
     pub console: bool,
+    /// The addresses of the client, admin and peer ports.
+    pub listeners: Vec<SocketAddr>,
 }
 
 /// Limits of the watches of a member.
@@ -108,6 +111,7 @@ impl Default for Limits {
             max_timeout: Duration::from_secs(60),
             watches: WatchLimits::default(),
             console: true,
+            listeners: Vec::new(),
         }
     }
 }
@@ -121,6 +125,7 @@ impl From<&crate::config::Config> for Limits {
             max_reply_bytes: budgets.replies,
             max_value_bytes: config.max_value_bytes.as_usize(),
             console: config.console,
+            listeners: vec![config.client_listen, config.admin_listen, config.peer_listen],
             watches: WatchLimits {
                 max_open: budgets.watches,
                 max_connections: budgets.watches,

@@ -11,5 +11,6 @@ pub(super) mod port;
 mod range_permits;
 pub(super) mod resources;
 pub(crate) mod returned_revisions;
+pub(super) mod snapshots;
 pub(super) mod watch_hub;
 mod watchdog;

@@ -11,6 +11,7 @@ use super::etcd_quotas::Quotas;
 use super::insight::InsightState;
 use super::limits::{Limits, ReplyMemory};
 use super::returned_revisions::ReturnedRevisions;
+use super::snapshots::Snapshots;
 use super::watch_hub::Hub;
 use super::watchdog::Watchdog;
 use crate::activity::Activity;
@@ -48,6 +49,7 @@ pub struct Resources {
     pub(crate) insight: InsightState,
     /// Held while this member creates a moment.
     pub(crate) new_moment: Mutex<()>,
+    pub(crate) snapshots: Snapshots,
     pub(crate) backup_parts: Arc<Semaphore>,
     /// The node is about to stop.
     leaving: AtomicBool,
@@ -73,6 +75,7 @@ impl Resources {
             open_watches: Arc::default(),
             lease_clients: LeaseClients::new(limits.watches.max_open),
             new_moment: Mutex::default(),
+            snapshots: Snapshots::default(),
             backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
             returned_revisions: ReturnedRevisions::default(),
             activity,

@@ -324,6 +324,8 @@ fn map() -> Map {
         cluster: CLUSTER,
         epoch: 5,
         replication_factor: 3,
+        wanted_factor: 0,
+        first_version: 0,
         fence: 0,
         level: 0,
         members: members.collect(),
