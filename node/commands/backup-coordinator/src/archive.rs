@@ -112,6 +112,8 @@ struct Chain<'a> {
     last: RefCell<Archived>,
     /// Name of the backup that the next mark needs. `None` until the first one has begun.
     backup: RefCell<Option<String>>,
+    /// The version of the security policy in the marks so far.
+    policy_version: Cell<Option<u64>>,
 }
 
 /// A moment in the chain. Its last owner ends it.
@@ -150,8 +152,18 @@ async fn write_chains(
         let moment = writer.dated(writer.store.admin.create_moment(MOMENT_LEASE)).await?;
         let (id, attempted_ms) = (time_name(moment.time_ms), Cell::new(moment.time_ms));
         let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
-        let chain =
-            Chain { writer, options, due, periods, reporter, id, attempted_ms, last, backup: RefCell::default() };
+        let chain = Chain {
+            writer,
+            options,
+            due,
+            periods,
+            reporter,
+            id,
+            attempted_ms,
+            last,
+            backup: RefCell::default(),
+            policy_version: Cell::default(),
+        };
         let ended = tokio::select! {
             ended = chain.write_marks(&mut role) => ended,
             error = chain.write_backups() => Err(error),
@@ -236,7 +248,13 @@ impl Chain<'_> {
         let parts: BTreeSet<u32> = describe(&moment).parts().chain(describe(&since).parts()).collect();
         let changes = iter(parts).flat_map_unordered(CONCURRENCY, pages);
         let changes = changes.map_err(|error| failure.keep(error));
-        let written = repository.write_mark(&self.position(number), &describe(&moment), changes).await;
+        let write = async {
+            let policy = store.policy().await.map_err(|error| failure.keep(error))?;
+            let version = policy["version"].as_u64();
+            let changed = (version != self.policy_version.get()).then_some(&policy);
+            repository.write_mark(&self.position(number), &describe(&moment), changed, changes).await.map(|_| version)
+        };
+        let written = write.await.map(|version| self.policy_version.set(version));
         drop(since);
         if let Err(error) = written {
             self.release(moment).await;

@@ -197,7 +197,7 @@ impl Writer {
             parts.push(part);
         }
         self.observer.notify(Event::CompletingIncomplete { name: &started.name });
-        match self.repository.finish(started, parts).await {
+        match self.repository.finish(started, parts, Some(&self.store.policy().await?)).await {
             Ok(_) | Err(annulus_backup::Error::Deleted { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -214,7 +214,7 @@ impl Writer {
         let write = async {
             let of_leader = |(leader, partitions)| self.write_parts(started, moment, leader, partitions, &*transfer);
             let parts = try_join_all(by_leader.into_iter().map(of_leader)).await?;
-            Ok(self.repository.finish(started, parts.concat()).await?)
+            Ok(self.repository.finish(started, parts.concat(), Some(&self.store.policy().await?)).await?)
         };
         let renew = async {
             loop {

@@ -89,10 +89,21 @@ pub enum Error {
     )]
     CopyInArchive(String),
     #[error(
-        "the primary requires authentication, and this store is open to all clients; run `annulus security set --clients \
-         Authenticated` here, or set spec.security.clients to Authenticated on Kubernetes. The store keeps its role and its data."
+        "the primary requires authentication, and this store is open to {0}; run `annulus security set --clients Authenticated` here. \
+         On Kubernetes, set spec.security.clients to Authenticated, and create a StorageAccess. The store keeps its role and its data."
     )]
-    MoreOpen,
+    MoreOpen(String),
+    #[error(
+        "{0} could read the restored keys, unlike in the store of the backup. Restore into a store that requires credentials \
+         (`annulus init --tls`; on Kubernetes, one with a StorageAccess), or pass --allow-open (on Kubernetes, set spec.security.clients to \
+         Open). Nothing was restored."
+    )]
+    RestoreMoreOpen(String),
+    #[error(
+        "the access rules of the backup can't be added to those of the store: {0}; correct the store's rules, or pass --no-policy. Then \
+         repeat the command."
+    )]
+    PolicyConflict(String),
     #[error(
         "a disk of the standby is full; enlarge its volumes, or add members. `annulus status` lists the disks. The standby keeps \
          its last point."

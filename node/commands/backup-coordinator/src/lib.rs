@@ -15,6 +15,7 @@
 //!
 //! Members use [`annulus_backup`] to upload their partitions, and must not depend on the client.
 
+pub mod access;
 pub mod archive;
 mod clocks;
 mod create;

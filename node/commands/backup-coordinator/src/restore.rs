@@ -12,6 +12,7 @@ use annulus_client::{Client, Condition, PutOptions, partition_of};
 use futures_util::TryStreamExt;
 use futures_util::stream::iter;
 
+use crate::access;
 use crate::clocks::now_ms;
 use crate::error::{Error, StoreFailure};
 pub use crate::keyspaces::Keyspace;
@@ -36,6 +37,16 @@ pub struct Request<'a> {
     pub store: Option<&'a str>,
 }
 
+/// The options of [`run`].
+#[derive(Debug, Clone, Copy)]
+pub struct Options {
+    /// A finished restore that fits the target counts as this one, even if the repository has newer points.
+    pub skips_if_restored: bool,
+    /// The store may admit clients that the store of the backup has kept out.
+    pub allows_open: bool,
+    pub restores_policy: bool,
+}
+
 /// The result of [`run`].
 #[derive(Debug)]
 pub struct Restored {
@@ -45,6 +56,8 @@ pub struct Restored {
     pub bytes: u64,
     /// The store had already finished this restore. Nothing was changed.
     pub was_finished: bool,
+    /// Whether the store has received rules or credentials of the backup.
+    pub has_policy: bool,
 }
 
 /// The amount that [`copy_prefix`] has written.
@@ -87,25 +100,27 @@ impl Request<'_> {
         if matches!(self.target, Target::Name(_)) {
             return Ok(Vec::new());
         }
-        let surprises = repository.list().await?.surprises(&self.target, self.store.is_some(), point, now_ms());
+        let listing = repository.list().await?;
+        if self.store.is_none() {
+            repository.check_unambiguous(&listing, &self.target, point).await?;
+        }
+        let surprises = listing.surprises(&self.target, self.store.is_some(), point, now_ms());
         surprises.iter().for_each(|surprise| observer.notify(Event::Surprise(surprise)));
         Ok(surprises)
     }
 }
 
 /// Restores a point into an empty store, or resumes its restore.
-///
-/// With `skip_if_restored`, a finished restore that fits the target counts as this one, even if the repository has newer points.
 pub async fn run(
     store: &Store,
     repository: &Repository,
     request: &Request<'_>,
-    skip_if_restored: bool,
+    options: Options,
     observer: &dyn Observer,
 ) -> Result<Restored, Error> {
     let admin = &store.admin;
     let before = admin.restore().await?;
-    let is_started = before.stage == Stage::Loading || before.stage == Stage::Finished && skip_if_restored;
+    let is_started = before.stage == Stage::Loading || before.stage == Stage::Finished && options.skips_if_restored;
     if !is_started {
         check_primary(admin).await?;
     }
@@ -115,7 +130,8 @@ pub async fn run(
             // Newer points are no surprise when a restore continues.
             let target =
                 if request.target == Target::Latest { Target::Time(point.time_ms) } else { request.target.clone() };
-            let surprises = Request { target, ..*request }.surprises(repository, &point, observer).await?;
+            let store = Some(point.backup.moment.store.as_str());
+            let surprises = Request { target, store }.surprises(repository, &point, observer).await?;
             (point, surprises)
         }
         None => request.resolve(repository, observer).await?,
@@ -126,9 +142,12 @@ pub async fn run(
     if point.keyspaces > 0 {
         check_support(admin).await?;
     }
+    if !options.allows_open && !(continues && before.stage == Stage::Finished) {
+        access::check_store(admin, &point).await?;
+    }
     let restore = admin.begin_restore(id, point.time_ms).await?;
     if restore.stage == Stage::Finished {
-        return Ok(Restored { point, surprises, bytes: restore.bytes, was_finished: true });
+        return Ok(Restored { point, surprises, bytes: restore.bytes, was_finished: true, has_policy: false });
     }
     observer.notify(Event::Restoring { point: &point, is_resumed: continues });
     let transfer = observer.start_transfer(point.backup.bytes);
@@ -137,10 +156,12 @@ pub async fn run(
     loaded.inspect_err(|_| transfer.notify(Event::RestoreUnfinished))?;
     drop(transfer);
     let bytes = admin.restore().await?.bytes;
-    let (floor, unrecorded) = reserve_versions(repository, &point).await?;
+    let (floor, unrecorded) = reserve_versions(repository, &point, Some(&before.cluster.to_string())).await?;
     surprises.extend(unrecorded.inspect(|surprise| observer.notify(Event::Surprise(surprise))));
+    // This is the last step before the end, so that a cancelled restore leaves no credentials.
+    let has_policy = options.restores_policy && access::restore_policy(admin, repository, &point).await?;
     admin.finish_restore(id, floor).await?;
-    Ok(Restored { point, surprises, bytes, was_finished: false })
+    Ok(Restored { point, surprises, bytes, was_finished: false, has_policy })
 }
 
 /// The keyspace that a restore may replace.
@@ -175,7 +196,7 @@ pub async fn restore_keyspace(
             return Err(Error::KeyspaceReplaced);
         }
         loads.send(repository, point, &*observer.start_transfer(keyspace.summary.bytes)).await?;
-        let (floor, unrecorded) = reserve_versions(repository, point).await?;
+        let (floor, unrecorded) = reserve_versions(repository, point, None).await?;
         Ok((loads.finish(floor).await?, unrecorded.inspect(|surprise| observer.notify(Event::Surprise(surprise)))))
     };
     let result = restore.await;
@@ -186,10 +207,14 @@ pub async fn restore_keyspace(
 }
 
 /// Returns a version that no earlier store has reached, and records it for later restores if the credentials allow that.
-async fn reserve_versions(repository: &Repository, point: &Point) -> Result<(u64, Option<Surprise>), Error> {
+async fn reserve_versions(
+    repository: &Repository,
+    point: &Point,
+    successor: Option<&str>,
+) -> Result<(u64, Option<Surprise>), Error> {
     let now_ms = now_ms();
     let (floor, recorded) = match repository.version_floor(point, now_ms).await {
-        Ok(floor) => (floor, repository.record_restore(point, floor, now_ms).await),
+        Ok(floor) => (floor, repository.record_restore(point, successor, floor, now_ms).await),
         Err(error) if error.is_temporary() => return Err(error.into()),
         Err(error) => (point.version_floor(now_ms), Err(error)),
     };

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use annulus_api::problem::Kind;
-use annulus_backup::{PartitionState, Section};
+use annulus_backup::{Audience, PartitionState, Section};
 use annulus_client::admin::Admin;
 use annulus_client::backup::{Moment, RecordsRequest};
 use annulus_client::node::Nodes;
 use annulus_client::record::Record;
 use annulus_client::{Client, Error, Tally};
 use futures_util::stream::{Stream, try_unfold};
+use serde_json::{Value, json};
 
 /// Time for which the store keeps a moment without a renewal. An interrupted backup can be resumed within it.
 pub(crate) const MOMENT_LEASE: Duration = Duration::from_secs(600);
@@ -36,6 +37,11 @@ impl Store {
     /// Returns the id of the store.
     pub(crate) async fn id(&self) -> Result<String, Error> {
         Ok(self.admin.restore().await?.cluster.to_string())
+    }
+
+    /// Returns the security policy, as a backup stores it.
+    pub(crate) async fn policy(&self) -> Result<Value, Error> {
+        Ok(json!(self.admin.full_policy().await?))
     }
 
     /// Creates the moment with which a command starts. It expires soon unless it is renewed.
@@ -85,6 +91,7 @@ pub(crate) fn describe(moment: &Moment) -> annulus_backup::Moment {
         keyspaces: partition.keyspaces,
     });
     let (store, id) = (moment.cluster.to_string(), moment.id.to_string());
-    let &Moment { time_ms, is_authenticated, .. } = moment;
-    annulus_backup::Moment { store, id, time_ms, partitions: partitions.collect(), is_authenticated }
+    let audience =
+        Audience { is_authenticated: moment.is_authenticated, open_namespaces: moment.open_namespaces.clone() };
+    annulus_backup::Moment { store, id, time_ms: moment.time_ms, partitions: partitions.collect(), audience }
 }

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt};
 
 use crate::error::Error;
 use crate::mark::MarkReader;
-use crate::model::{Backup, Mark, Moment, Point, Section};
+use crate::model::{Audience, Backup, Mark, Moment, Point, Section};
 use crate::names;
 use crate::repository::Repository;
 use crate::restore::key_hash;
@@ -143,9 +143,9 @@ impl Advance {
         self.moment.partitions.len()
     }
 
-    /// Whether the primary required authentication at the new point.
-    pub fn is_authenticated(&self) -> bool {
-        self.moment.is_authenticated
+    /// Returns the audience of the primary at the new point.
+    pub fn audience(&self) -> &Audience {
+        &self.moment.audience
     }
 
     /// Returns the number of marks.

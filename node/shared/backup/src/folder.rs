@@ -8,15 +8,14 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use crate::object::Object;
+use crate::names::{BACKUPS, DATA, MARKS, RESTORES, ROLES};
+use crate::object::{HEADER, Object};
 
-/// Creates the folder of a repository.
+/// Creates the folder of a repository if necessary, and closes it to other users.
 pub(crate) fn create(root: &Path) -> io::Result<()> {
-    if root.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(root)?;
-    File::open(root.join(".."))?.sync_all()
+    let is_new = !root.is_dir();
+    annulus_files::create_private_folder(root, |name| [HEADER, BACKUPS, DATA, MARKS, RESTORES, ROLES].contains(&name))?;
+    if is_new { File::open(root.join(".."))?.sync_all() } else { Ok(()) }
 }
 
 /// Appends the files below `root/folder/start*`, up to the depth that a repository has.

@@ -44,6 +44,7 @@ mod model;
 mod names;
 mod object;
 mod part;
+mod policy;
 mod repository;
 mod resolve;
 mod restore;
@@ -67,7 +68,7 @@ pub use crate::item::{Item, Revisions, Scope};
 pub use crate::key_file::MIN_KEY_BYTES;
 pub use crate::location::Location;
 pub use crate::model::{
-    Backup, Chain, ChainPosition, Damaged, Deleted, Finding, Found, Listing, Mark, Moment, Parent, Part,
+    Audience, Backup, Chain, ChainPosition, Damaged, Deleted, Finding, Found, Listing, Mark, Moment, Parent, Part,
     PartitionState, Point, Section, Started, Target, Verified,
 };
 pub use crate::names::check_name;

@@ -6,10 +6,11 @@ use annulus_types::record::{self, LIST_BYTES, Record};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::stream::LocalBoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use serde_json::Value;
 
 use crate::error::Error;
 use crate::frame::{Codec, Reader};
-use crate::model::{ChainPosition, Mark, Moment, Point};
+use crate::model::{ChainPosition, Mark, Moment, Point, WithPolicy};
 use crate::names::{self, check_name};
 use crate::repository::Repository;
 use crate::storage::PARALLEL_REQUESTS;
@@ -23,14 +24,16 @@ impl Repository {
     /// Writes the changes since the previous mark, and returns the size of the object.
     ///
     /// `changes` returns pages of records with the numbers of their parts, and each key at most once. A failed mark may be
-    /// written again with a later moment. Of two marks with the same number, readers use the later one.
+    /// written again with a later moment. Of two marks with the same number, readers use the later one. `policy` is needed only if it has
+    /// changed since the previous mark.
     pub async fn write_mark(
         &self,
         position: &ChainPosition,
         moment: &Moment,
+        policy: Option<&Value>,
         changes: impl Stream<Item = Result<(u32, Vec<Record>), Error>>,
     ) -> Result<u64, Error> {
-        self.upload_mark(position, moment, pin!(changes)).await
+        self.upload_mark(position, WithPolicy { description: moment, policy }, pin!(changes)).await
     }
 
     /// Opens these marks of a point, from the newest to the oldest.
@@ -44,7 +47,13 @@ impl Repository {
         stream::iter(marks.iter().rev()).map(open).buffered(PARALLEL_REQUESTS).boxed_local()
     }
 
-    async fn upload_mark(&self, position: &ChainPosition, moment: &Moment, changes: Changes<'_>) -> Result<u64, Error> {
+    async fn upload_mark(
+        &self,
+        position: &ChainPosition,
+        first: WithPolicy<'_, Moment>,
+        changes: Changes<'_>,
+    ) -> Result<u64, Error> {
+        let moment = first.description;
         check_name(&position.chain)?;
         if position.number == 0 {
             return Err(Error::Invalid("the first mark of a chain has the number 1, not 0".into()));
@@ -52,7 +61,7 @@ impl Repository {
         self.raise_version(moment).await?;
         let codec = self.codec(names::mark(&position.chain, position.number, moment.time_ms));
         let mut upload = Upload::new(self.storage.clone(), codec.name.clone());
-        let result = write_frames(&codec, &mut upload, moment, changes).await;
+        let result = write_frames(&codec, &mut upload, first, changes).await;
         upload.abort().await;
         result.map(|()| upload.bytes())
     }
@@ -61,10 +70,11 @@ impl Repository {
 async fn write_frames(
     codec: &Codec,
     upload: &mut Upload,
-    moment: &Moment,
+    first: WithPolicy<'_, Moment>,
     mut changes: Changes<'_>,
 ) -> Result<(), Error> {
-    upload.write(&codec.encode_json(moment)).await?;
+    let moment = first.description;
+    upload.write(&codec.encode_json(&first)).await?;
     let mut frame = Vec::new();
     while let Some((partition, records)) = changes.try_next().await? {
         if !is_part(moment, partition) {

@@ -14,9 +14,33 @@ pub struct Moment {
     /// Unix time, which can be wrong.
     pub time_ms: u64,
     pub partitions: Vec<PartitionState>,
-    /// Whether the store had `clients: Authenticated`. Older releases don't record it.
+    #[serde(flatten)]
+    pub audience: Audience,
+}
+
+/// The clients that can use a store without a rule of their own.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Audience {
+    /// Whether the store has `clients: Authenticated`. Releases before 0.4.0 don't record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_authenticated: bool,
+    /// The namespaces in which each ServiceAccount has rights.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_namespaces: Vec<String>,
+}
+
+impl Audience {
+    /// Describes clients of this audience that `source` keeps out, if there are any.
+    pub fn beyond(&self, source: &Self) -> Option<String> {
+        if !source.is_authenticated {
+            return None;
+        }
+        if !self.is_authenticated {
+            return Some("all clients".to_owned());
+        }
+        let namespace = self.open_namespaces.iter().find(|namespace| !source.open_namespaces.contains(namespace))?;
+        Some(format!("all ServiceAccounts of the namespace `{namespace}`"))
+    }
 }
 
 impl Moment {
@@ -205,6 +229,7 @@ pub struct Point {
     pub clocks_ms: Vec<u64>,
     /// Number of keyspaces at this point.
     pub keyspaces: u64,
+    pub audience: Audience,
 }
 
 /// The amount of data that was checked, and its damage. Keys and bytes include the changes in marks.
@@ -234,4 +259,13 @@ pub struct Deleted {
     pub bytes: u64,
     /// The damage of another backup, if it prevented the removal of unused data.
     pub blocked_by: Option<String>,
+}
+
+/// A manifest or the first frame of a mark, with the security policy of the store.
+#[derive(Serialize)]
+pub(crate) struct WithPolicy<'a, T> {
+    #[serde(flatten)]
+    pub description: &'a T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<&'a serde_json::Value>,
 }

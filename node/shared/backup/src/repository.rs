@@ -14,13 +14,14 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::error::Error;
 use crate::frame::{Codec, Reader};
 use crate::header::{self, Keys, MAX_HEADER_BYTES};
 use crate::location::Location;
-use crate::model::{Backup, ChainPosition, Found, Moment, Parent, Part, Started};
+use crate::model::{Backup, ChainPosition, Found, Moment, Parent, Part, Started, WithPolicy};
 use crate::names::{self, BACKUPS, DATA, check_name};
 use crate::object::HEADER;
 use crate::storage::Storage;
@@ -159,7 +160,12 @@ impl Repository {
     }
 
     /// Completes a backup. `parts` has each of [`Moment::parts`], in any order. The call may be repeated.
-    pub async fn finish(&self, started: &Started, mut parts: Vec<Part>) -> Result<Backup, Error> {
+    pub async fn finish(
+        &self,
+        started: &Started,
+        mut parts: Vec<Part>,
+        policy: Option<&Value>,
+    ) -> Result<Backup, Error> {
         let Started { name, id, moment, chain, .. } = started.clone();
         parts.sort_unstable_by_key(|part| part.partition);
         if !parts.iter().map(|part| part.partition).eq(moment.parts()) {
@@ -179,7 +185,7 @@ impl Repository {
         let (stored_bytes, uploaded_bytes) = (sum(|part| part.stored_bytes), sum(|part| part.uploaded_bytes));
         let manifest = names::manifest(&name, &id);
         let backup = Backup { name, id, moment, chain, keys, bytes, stored_bytes, uploaded_bytes, parts };
-        self.create_description(manifest.clone(), &backup).await?;
+        self.create_description(manifest.clone(), &WithPolicy { description: &backup, policy }).await?;
         // A deletion may have run between the first check and the manifest.
         if !self.is_current(started).await? {
             self.storage.remove(vec![manifest]).await?;

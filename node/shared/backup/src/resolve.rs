@@ -11,9 +11,10 @@ use crate::chain::{self, Candidate, Marks, Timeline};
 use crate::error::Error;
 use crate::header::sha256;
 use crate::mark::MarkReader;
-use crate::model::{Backup, Found, Mark, Point, Target};
+use crate::model::{Backup, Found, Listing, Mark, Moment, Point, Target};
 use crate::names::MARKS;
 use crate::repository::Repository;
+use crate::roles::RoleLog;
 use crate::storage::PARALLEL_REQUESTS;
 use crate::time::format_time;
 
@@ -33,6 +34,29 @@ impl Repository {
             Target::Latest => self.newest_point(store, u64::MAX).await,
             Target::Time(time_ms) => self.newest_point(store, *time_ms).await,
         }
+    }
+
+    /// Fails if the point is one of several stores that fit the target, unless its store continues another one. A new, empty store that writes
+    /// to the URL of a lost one would otherwise be restored in its place.
+    pub async fn check_unambiguous(&self, listing: &Listing, target: &Target, point: &Point) -> Result<(), Error> {
+        let limit_ms = if let Target::Time(time_ms) = *target { time_ms } else { u64::MAX };
+        let (chosen, backups) = (&point.backup.moment, listing.complete.iter());
+        let last: BTreeMap<_, _> =
+            backups.filter(|it| it.moment.time_ms <= limit_ms).map(|it| (&it.moment.store, it)).collect();
+        if last.keys().all(|store| **store == chosen.store)
+            || RoleLog::read(self).await?.promotions().any(|(_, promotion)| promotion.successor == chosen.store)
+            || self.has_restored(chosen).await?
+        {
+            return Ok(());
+        }
+        let describe = |backup: &Backup| {
+            let (Moment { store, time_ms, .. }, keys) = (&backup.moment, backup.keys);
+            format!("{store:.8} (last backup at {}, with {keys} keys)", format_time(*time_ms))
+        };
+        let (url, stores) = (&self.storage.url, Vec::from_iter(last.into_values().map(describe)).join(", "));
+        Err(Error::NoPoint(format!(
+            "{url} has backups of several stores: {stores}; choose one with --store, or with `store` on Kubernetes"
+        )))
     }
 
     pub(crate) async fn complete_backup(&self, name: &str) -> Result<Backup, Error> {
@@ -145,6 +169,7 @@ impl Repository {
             id: u64::from_le_bytes(*hash.first_chunk().expect("a hash has 32 bytes")),
             clocks_ms: moment.partitions.iter().map(|partition| partition.clock_ms).collect(),
             keyspaces: moment.keyspaces(),
+            audience: moment.audience.clone(),
             backup,
             marks,
         })

@@ -1,6 +1,5 @@
 //! Finds the ways in which a restore may differ from the result that the user expects. This module does no I/O.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use jiff::SignedDuration;
@@ -19,8 +18,6 @@ pub enum Surprise {
     Gap { requested_ms: u64, point_ms: u64, next_ms: Option<u64> },
     /// The requested time has not come yet.
     Future { requested_ms: u64, point_ms: u64 },
-    /// The user has not chosen one of several stores. `others` has the last time of each other store.
-    SeveralStores { chosen: String, others: BTreeMap<String, u64> },
     /// An earlier state of the store has a later time than the point.
     LaterTime { latest_ms: u64 },
     /// A later backup fits the target, but is incomplete.
@@ -34,12 +31,9 @@ impl Listing {
     pub fn surprises(&self, target: &Target, is_store_chosen: bool, point: &Point, now_ms: u64) -> Vec<Surprise> {
         let (store, point_ms) = (&point.backup.moment.store, point.time_ms);
         let backups = self.complete.iter().map(|backup| (&backup.moment.store, backup.moment.time_ms));
-        let mut others = BTreeMap::<String, u64>::new();
-        for (store, time_ms) in backups.clone().chain(self.chains.iter().map(|it| (&it.store, it.last_time_ms))) {
-            let latest_ms = others.entry(store.clone()).or_default();
-            *latest_ms = time_ms.max(*latest_ms);
-        }
-        let latest_ms = others.remove(store).unwrap_or_default();
+        let chains = self.chains.iter().map(|it| (&it.store, it.last_time_ms));
+        let own = backups.clone().chain(chains).filter(|(of, _)| *of == store);
+        let latest_ms = own.map(|(_, time_ms)| time_ms).max().unwrap_or_default();
         let latest_ms = if *target == Target::Latest { latest_ms } else { self.latest_time_before(point) };
         let of_order = (latest_ms > point_ms + TOLERANCE_MS).then_some(Surprise::LaterTime { latest_ms });
         let of_time = match *target {
@@ -57,12 +51,10 @@ impl Listing {
         let skipped = self.incomplete.iter().rfind(|Started { moment, .. }| {
             (moment.store == *store || !is_store_chosen) && moment.time_ms > point_ms && moment.time_ms <= limit_ms
         });
-        let is_ambiguous = !is_store_chosen && !others.is_empty();
         of_time
             .into_iter()
             .chain(of_order)
             .chain(skipped.map(|it| Surprise::Incomplete { name: it.name.clone(), time_ms: it.moment.time_ms }))
-            .chain(is_ambiguous.then(|| Surprise::SeveralStores { chosen: store.clone(), others }))
             .collect()
     }
 
@@ -92,15 +84,6 @@ impl fmt::Display for Surprise {
                     f,
                     "{requested} is in the future, so the state of {point} is used; check the date and the time zone"
                 )
-            }
-            Self::SeveralStores { chosen, others } => {
-                let mut others = Vec::from_iter(others);
-                others.sort_by_key(|(_, time_ms)| std::cmp::Reverse(**time_ms));
-                write!(f, "the location has backups of several stores, and {chosen:.8} is used; the others include")?;
-                for (store, time_ms) in others.into_iter().take(3) {
-                    write!(f, " {store:.8} (until {}),", format_time(*time_ms))?;
-                }
-                f.write_str(" which you can choose with --store, or `store` on Kubernetes")
             }
             Self::LaterTime { latest_ms } => write!(
                 f,

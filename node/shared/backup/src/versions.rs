@@ -4,8 +4,10 @@
 //! version per microsecond since then. A new restore starts above all these estimates. So the records are enough if a
 //! clock is wrong, and the clock is enough if a restore can't write its record.
 
+use serde_json::{Value, json};
+
 use crate::error::Error;
-use crate::model::Point;
+use crate::model::{Moment, PartitionState, Point};
 use crate::names::{self, RESTORES};
 use crate::repository::Repository;
 
@@ -41,23 +43,49 @@ impl Repository {
             .fold(0, u64::max))
     }
 
-    /// Records that a store starts above this floor.
-    pub async fn record_restore(&self, point: &Point, floor: u64, now_ms: u64) -> Result<(), Error> {
-        self.record_floor(&point.backup.name, point.time_ms, floor, now_ms).await
+    /// Records that a store starts above this floor. `successor` is its id, if it has received all data of the point.
+    pub async fn record_restore(
+        &self,
+        point: &Point,
+        successor: Option<&str>,
+        floor: u64,
+        now_ms: u64,
+    ) -> Result<(), Error> {
+        let description = json!({"name": point.backup.name, "time_ms": point.time_ms, "successor": successor});
+        self.record(&description, floor, now_ms).await
     }
 
     /// Like [`Self::record_restore`], for the point at `time_ms` of a backup or a chain with this name.
     pub async fn record_floor(&self, name: &str, time_ms: u64, floor: u64, now_ms: u64) -> Result<(), Error> {
+        self.record(&json!({"name": name, "time_ms": time_ms}), floor, now_ms).await
+    }
+
+    async fn record(&self, description: &Value, floor: u64, now_ms: u64) -> Result<(), Error> {
         let codec = self.codec(names::restore(floor.saturating_add(GAP), now_ms));
-        let description = serde_json::json!({"name": name, "time_ms": time_ms});
-        self.storage.put_if_absent(&codec.name, codec.encode_json(&description).into()).await
+        self.storage.put_if_absent(&codec.name, codec.encode_json(description).into()).await
+    }
+
+    /// Whether a record shows that the store of this moment was restored from this repository.
+    pub(crate) async fn has_restored(&self, moment: &Moment) -> Result<bool, Error> {
+        for object in self.storage.list(RESTORES).await? {
+            let Some((version, _)) = names::parse_restore(&object.name) else { continue };
+            let description = self.read_description::<Value>(object.name).await?.unwrap_or_default();
+            // The records of 0.4.0 name no store, but all partitions of a restored one start at their version.
+            let has_version =
+                |it: &PartitionState| (version..version.saturating_add(GAP)).contains(&it.highest_version);
+            let is_of_store = |successor: &Value| *successor == moment.store;
+            if description.get("successor").map_or_else(|| moment.partitions.iter().all(has_version), is_of_store) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the Unix time of the point from which a store has started at this version, if that was recorded.
     pub async fn recorded_point_ms(&self, version: u64) -> Result<Option<u64>, Error> {
         let objects = self.storage.list_starting(RESTORES, &format!("{version}-")).await?;
         let Some(object) = objects.into_iter().next() else { return Ok(None) };
-        let description = self.read_description::<serde_json::Value>(object.name).await?;
+        let description = self.read_description::<Value>(object.name).await?;
         Ok(description.and_then(|it| it["time_ms"].as_u64()))
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::load::load;
 use super::promotion::{finish, unfinished};
+use crate::access::check_standby;
 use crate::clocks::now_ms;
 use crate::error::Error;
 use crate::observer::{Event, Observer};
@@ -258,12 +259,15 @@ impl<'a> Follower<'a> {
         if state.role == Role::Primary && current.eq([own.as_str()]) { Err(Error::OwnArchive) } else { Ok(()) }
     }
 
-    /// Fails if the standby is open, and its primary required authentication at the standby's point. With `includes_newest`, it
-    /// also fails if the primary does at the newest point. Damaged objects don't prevent a promotion.
+    /// Fails if the standby is more open than its primary was at the standby's point. With `includes_newest`, it
+    /// also checks the newest point. Damaged objects don't prevent a promotion.
     pub(super) async fn check_not_more_open(&mut self, state: &RoleState, includes_newest: bool) -> Result<(), Error> {
-        let Some(point) = state.point.as_ref().filter(|_| !state.is_authenticated).map(position) else { return Ok(()) };
+        let Some(point) = state.point.as_ref().map(position) else { return Ok(()) };
+        if state.is_authenticated && state.open_namespaces.is_empty() {
+            return Ok(());
+        }
         let check = |moment: Result<Option<Moment>, annulus_backup::Error>| match moment {
-            Ok(Some(moment)) if moment.is_authenticated => Err(Error::MoreOpen),
+            Ok(Some(moment)) => check_standby(state, &moment.audience),
             Err(error) if error.is_temporary() => Err(error.into()),
             _ => Ok(()),
         };
@@ -343,9 +347,7 @@ impl<'a> Follower<'a> {
         if state.role != planned.role || state.promoted_version != planned.promoted_version {
             return Ok(Progress::Busy);
         }
-        if advance.is_some_and(Advance::is_authenticated) && !state.is_authenticated {
-            return Err(Error::MoreOpen);
-        }
+        advance.map_or(Ok(()), |advance| check_standby(&state, advance.audience()))?;
         let mut run = Run::claim(self.admin, &state).await?;
         self.own_run = run.number;
         if run.state.point != planned.point || run.state.promoted_version != planned.promoted_version {

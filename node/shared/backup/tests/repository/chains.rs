@@ -83,7 +83,7 @@ async fn a_failed_mark_is_invisible_and_a_repeated_mark_replaces_the_first() {
         (1..=3).for_each(|key| other.put(vec![key], noise(key.into(), 4_000_000), None));
         let pages = other.pages(0).into_iter().chain([Err(Error::Store("lost".into()))]).map(|page| Ok((0, page?)));
         let (first, moment) = (position("chain", 1).unwrap(), other.moment());
-        assert!(repository.write_mark(&first, &moment, stream::iter(pages)).await.is_err());
+        assert!(repository.write_mark(&first, &moment, None, stream::iter(pages)).await.is_err());
         assert_eq!(place.objects(), before);
 
         other = store.clone();

@@ -75,7 +75,13 @@ async fn a_gap_a_future_time_and_a_second_store_are_surprises() {
     let mut other = Store::new(1);
     (other.id, other.time_ms) = ("second", 650_000);
     other.back_up(&repository, "empty").await.unwrap();
-    assert!(matches!(surprises(&repository, None, Target::Latest, 0).await[..], [Surprise::SeveralStores { .. }]));
+    let (listing, newest) = (repository.list().await.unwrap(), repository.resolve(&Target::Latest).await.unwrap());
+    let check = async || repository.check_unambiguous(&listing, &Target::Latest, &newest).await;
+    assert!(check().await.unwrap_err().to_string().contains("choose one with --store"));
+    repository.record_restore(&newest, None, 1, 0).await.unwrap();
+    assert!(check().await.is_err(), "the restore of a keyspace continues no store");
+    repository.record_restore(&newest, Some("second"), 2, 0).await.unwrap();
+    assert_eq!(check().await, Ok(()));
     assert_eq!(surprises(&repository, Some("st"), Target::Latest, 0).await, []);
     assert_eq!(repository.resolve_in(Some("st"), &Target::Latest).await.unwrap().backup.name, "after");
     for id in ["s", "x"] {
@@ -99,10 +105,10 @@ async fn each_restore_starts_above_all_earlier_ones() {
         let floor = repository.version_floor(&point, now_ms).await.unwrap();
         assert!(floor >= last + if is_recorded { 1 << 32 } else { 1_000_000 }, "{now_ms}: {floor} after {last}");
         if is_recorded {
-            repository.record_restore(&point, floor, now_ms).await.unwrap();
+            repository.record_restore(&point, None, floor, now_ms).await.unwrap();
         }
         last = floor;
     }
-    repository.record_restore(&point, u64::MAX, 0).await.unwrap();
+    repository.record_restore(&point, None, u64::MAX, 0).await.unwrap();
     assert!(repository.version_floor(&point, u64::MAX).await.unwrap() < 1 << 52);
 }

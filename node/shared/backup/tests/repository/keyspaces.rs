@@ -80,9 +80,9 @@ async fn a_backup_that_lacks_any_record_of_a_keyspace_is_not_complete() {
         assert!(matches!(repository.write_part(&started, 1, stream::iter([Ok(records)])).await, Err(Error::Store(_))));
     }
     let parts = vec![repository.write_part(&started, 0, stream::empty()).await.unwrap()];
-    assert!(matches!(repository.finish(&started, parts.clone()).await, Err(Error::Invalid(_))));
+    assert!(matches!(repository.finish(&started, parts.clone(), None).await, Err(Error::Invalid(_))));
     let of_older_release = Started { moment: Store::new(1).moment(), ..started };
-    repository.finish(&of_older_release, parts).await.unwrap();
+    repository.finish(&of_older_release, parts, None).await.unwrap();
     assert!(repository.resolve(&Target::Latest).await.unwrap_err().is_damage());
 }
 

@@ -93,7 +93,7 @@ async fn a_failed_backup_is_resumed_and_attempts_may_overlap() {
         let failure = Error::Store("the member stopped".into());
         assert_eq!(write(1, [store.pages(1), vec![Err(failure.clone())]].concat()).await, Err(failure));
         assert!(write(1, [store.pages(1), store.pages(1)].concat()).await.is_err());
-        assert!(repository.finish(&started, vec![first.unwrap()]).await.is_err());
+        assert!(repository.finish(&started, vec![first.unwrap()], None).await.is_err());
         assert!(matches!(restore(&repository, &Target::Name("backup".into())).await, Err(Error::Incomplete { .. })));
 
         let repository = place.open().await;

@@ -188,7 +188,7 @@ impl Store {
         };
         let partitions = (0..self.partitions.len()).map(state).collect();
         let id = format!("{:016x}", self.time_ms);
-        Moment { store: self.id.into(), id, time_ms: self.time_ms, partitions, is_authenticated: false }
+        Moment { store: self.id.into(), id, time_ms: self.time_ms, partitions, audience: Default::default() }
     }
 
     /// Returns the result that a restore of the current state must have.
@@ -223,7 +223,7 @@ impl Store {
     }
 
     pub async fn complete(&self, repository: &Repository, started: &Started) -> Result<Backup, Error> {
-        repository.finish(started, self.write_parts(repository, started).await?).await
+        repository.finish(started, self.write_parts(repository, started).await?, None).await
     }
 
     /// Writes a backup one second after the previous moment.
@@ -249,7 +249,10 @@ impl Store {
             Ok((partition as u32, vec![Record { content: self.partitions[partition].get(&key).cloned(), key }]))
         });
         let pages = pages.chain([Ok((2 * self.partitions.len() as u32 - 1, self.keyspace_records(&earlier)))]);
-        repository.write_mark(&position(chain, number).unwrap(), &self.moment(), stream::iter(pages)).await.unwrap();
+        repository
+            .write_mark(&position(chain, number).unwrap(), &self.moment(), None, stream::iter(pages))
+            .await
+            .unwrap();
     }
 
     fn partition(&self, key: &Key) -> usize {
