@@ -42,6 +42,9 @@ pub struct Moment {
     /// Whether clients need credentials. It is false if the member's release does not report this.
     #[serde(default)]
     pub is_authenticated: bool,
+    /// The namespaces in which each ServiceAccount has rights.
+    #[serde(default)]
+    pub open_namespaces: Vec<String>,
 }
 
 impl Moment {
@@ -63,6 +66,7 @@ impl Moment {
             time_ms: body.time_ms.unwrap_or_default(),
             partitions: partitions.into_iter().map(partition).collect(),
             is_authenticated: body.is_authenticated.unwrap_or_default(),
+            open_namespaces: body.open_namespaces,
         })
     }
 }

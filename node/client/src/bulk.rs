@@ -59,8 +59,18 @@ impl Client {
         keys: impl IntoIterator<Item = K>,
         ttl: Option<Duration>,
     ) -> Result<Vec<Option<Touched>>> {
+        self.touch_fenced(keys, ttl, None).await
+    }
+
+    /// Like [`Self::touch`]. With a fence, nothing is changed unless its token holds the lock.
+    pub async fn touch_fenced<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        ttl: Option<Duration>,
+        fence: Option<&Fence>,
+    ) -> Result<Vec<Option<Touched>>> {
         let keys: Vec<Bytes> = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
-        touch(self, &keys, ttl).await
+        touch(self, &keys, ttl, fence).await
     }
 
     /// Deletes up to 1000 keys that begin with `prefix`, which must not be empty. Returns how many were deleted, and whether there are more.
@@ -71,7 +81,12 @@ impl Client {
 }
 
 /// Sets the TTL of keys, in batches.
-async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result<Vec<Option<Touched>>> {
+async fn touch(
+    client: &Client,
+    keys: &[Bytes],
+    ttl: Option<Duration>,
+    fence: Option<&Fence>,
+) -> Result<Vec<Option<Touched>>> {
     for key in keys {
         Key::new(key.clone())?;
     }
@@ -82,7 +97,8 @@ async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result
             KeyTtl { key, key_base64, ttl_ms: Some(ttl.map(|ttl| millis(ttl).into())) }
         });
         let body = serde_json::to_vec(&Touch { keys: entries.collect::<Vec<_>>() }).expect("strings and numbers");
-        let message = post(PathAndQuery::from_static(Route::Touch.path()), Bytes::from(body));
+        let mut message = post(PathAndQuery::from_static(Route::Touch.path()), Bytes::from(body));
+        fence.inspect(|fence| fence.add_to(&mut message.headers));
         let reply = client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
         if reply.status != StatusCode::OK {
             return Err(write_refusal(&reply));

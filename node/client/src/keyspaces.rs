@@ -141,11 +141,19 @@ impl Admin {
         self.write_keyspace(Method::PATCH, name, json(&settings), Safety::Idempotent).await
     }
 
-    /// Deletes a keyspace with all its keys and leases, and returns its last state. Its access rules remain.
+    /// Deletes a keyspace with all its keys and leases and all rights on it, and returns its last state.
     ///
     /// The request is not repeated, because the name could belong to a new keyspace by then.
     pub async fn delete_keyspace(&self, name: &str) -> Result<Keyspace> {
         self.write_keyspace(Method::DELETE, name, Bytes::new(), Safety::Once).await
+    }
+
+    /// Like [`Self::delete_keyspace`], but the access rules remain. They then apply to the next keyspace with this name.
+    pub async fn delete_keyspace_keeping_rules(&self, name: &str) -> Result<Keyspace> {
+        let path = self.keyspace_path(name)?;
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let message = self.message(Method::DELETE, &format!("{path}{separator}keep_rules=true"), Bytes::new())?;
+        read(&self.run(message, Safety::Once).await?).map(Keyspace::from_body)
     }
 
     async fn write_keyspace(&self, method: Method, name: &str, body: Bytes, safety: Safety) -> Result<Keyspace> {

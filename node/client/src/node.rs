@@ -116,7 +116,7 @@ pub struct Bootstrap {
     pub cluster: String,
     /// Number of partitions. Must be a power of two, and cannot be changed later.
     pub partitions: u32,
-    /// Number of replicas of each partition.
+    /// Number of replicas of each partition. With 0, it is the number of members, and rises to 3 as members join.
     pub replication_factor: u32,
     pub members: Vec<MemberSpec>,
 }
@@ -216,7 +216,7 @@ impl Nodes {
         let body = json(&admin::Bootstrap {
             cluster: &bootstrap.cluster,
             partitions: bootstrap.partitions,
-            replication_factor: bootstrap.replication_factor as usize,
+            replication_factor: Some(bootstrap.replication_factor as usize).filter(|factor| *factor > 0),
             members: bootstrap.members.iter().map(MemberSpec::to_body).collect(),
         });
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use annulus_api::header::{PREFER, SNAPSHOT};
 use annulus_api::key::Item;
 use annulus_api::route::Route;
 use annulus_api::text;
 use annulus_types::id::MomentId;
 use annulus_types::key::Consistency;
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_encode;
 
 use crate::client::Client;
@@ -66,9 +67,19 @@ pub struct Pages {
     /// The first key of the first page.
     start: Option<Bytes>,
     watch_id: Option<String>,
-    moment: Option<MomentId>,
+    view: View,
     /// The sizes of the last page. Set if they are requested.
     value_sizes: Option<Vec<u64>>,
+}
+
+/// The state that the pages show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum View {
+    /// Each page shows the state at its own time.
+    Current,
+    /// All pages show the state at the time of the first.
+    Snapshot,
+    Moment(MomentId),
 }
 
 /// The parts of a response that a [`Page`] has no fields for.
@@ -79,19 +90,14 @@ struct Extras {
 }
 
 impl Client {
-    /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page.
+    /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page. Unlike with [`Self::pages`], each page is read at its own
+    /// time.
     pub async fn scan(&self, scan: &Scan) -> Result<Page> {
-        Ok(self.scan_from(scan, None, None, false).await?.0)
+        Ok(self.scan_from(scan, None, View::Current, false).await?.0)
     }
 
     /// Returns a page that starts at or after `start`.
-    async fn scan_from(
-        &self,
-        scan: &Scan,
-        start: Option<&[u8]>,
-        moment: Option<MomentId>,
-        sizes: bool,
-    ) -> Result<(Page, Extras)> {
+    async fn scan_from(&self, scan: &Scan, start: Option<&[u8]>, view: View, sizes: bool) -> Result<(Page, Extras)> {
         let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
         let mut path = format!("{}?prefix={}&values={}", Route::List.path(), encode(&scan.prefix), scan.values);
         if sizes {
@@ -106,14 +112,19 @@ impl Client {
         if let Some(cursor) = &scan.cursor {
             path.push_str(&format!("&cursor={}", encode(cursor.as_bytes())));
         }
-        if let Some(id) = moment {
+        if let View::Moment(id) = view {
             path.push_str(&format!("&moment={id}"));
         }
         if let Some(consistency) = scan.consistency {
             path.push_str(&format!("&consistency={}", consistency_text(consistency)));
         }
-        let message =
-            Message { method: Method::GET, path: path_of(path)?, headers: HeaderMap::new(), body: Bytes::new() };
+        let preference = (view == View::Snapshot).then(|| (PREFER, HeaderValue::from_static(SNAPSHOT)));
+        let message = Message {
+            method: Method::GET,
+            path: path_of(path)?,
+            headers: HeaderMap::from_iter(preference),
+            body: Bytes::new(),
+        };
         let reply = self.run(Target::AnyMember, message, Safety::Read, scan.deadline).await?;
         match reply.status {
             StatusCode::OK => Page::read(&reply.body, scan.values, sizes).map_err(|reason| unexpected_read(&reason)),
@@ -121,7 +132,7 @@ impl Client {
         }
     }
 
-    /// Iterates over all keys with a prefix, page by page.
+    /// Iterates over all keys with a prefix, page by page. All pages are one snapshot, unless the consistency is stale.
     pub fn pages(&self, scan: Scan) -> Pages {
         Pages::new(self.clone(), scan)
     }
@@ -129,11 +140,17 @@ impl Client {
 
 impl Pages {
     fn new(client: Client, scan: Scan) -> Self {
-        Self { client, scan: Some(scan), start: None, watch_id: None, moment: None, value_sizes: None }
+        Self { client, scan: Some(scan), start: None, watch_id: None, view: View::Snapshot, value_sizes: None }
     }
 
     pub(crate) fn in_moment(self, id: MomentId) -> Self {
-        Self { moment: Some(id), ..self }
+        Self { view: View::Moment(id), ..self }
+    }
+
+    /// Reads each page at its own time, so that the pages can show a part of a transaction. The store then keeps no snapshot, and the time between
+    /// two pages has no limit.
+    pub fn without_snapshot(self) -> Self {
+        Self { view: if self.view == View::Snapshot { View::Current } else { self.view }, ..self }
     }
 
     /// Starts with this key, or the next one if it does not exist.
@@ -161,7 +178,7 @@ impl Pages {
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
         let sizes = self.value_sizes.is_some();
-        let (page, extras) = self.client.scan_from(scan, self.start.as_deref(), self.moment, sizes).await?;
+        let (page, extras) = self.client.scan_from(scan, self.start.as_deref(), self.view, sizes).await?;
         self.watch_id = self.watch_id.take().or(extras.watch_id);
         self.value_sizes = sizes.then_some(extras.value_sizes);
         match &page.cursor {

@@ -18,7 +18,7 @@ const (
 )
 
 // Follow returns all keys that begin with the prefix: first as they are now, then after each change. If several changes happen in a short time,
-// it returns the last state. Up to 1000 keys with 4 MiB are read at once, so they never show a part of a transaction.
+// it returns the last state. Each state is a snapshot.
 //
 // A watch reports the changes. Only while the store serves no watch, Follow polls after each interval. After the first state, it waits while the
 // store is unavailable. It ends with an error, which is that of the context if that has ended. [Client.Watch] returns every change.
@@ -166,17 +166,17 @@ func (l listing) differs(other listing) bool {
 
 // refresh requests the pages that have changed.
 func (c *Client) refresh(ctx context.Context, prefix string, known listing) (listing, error) {
-	byCursor, cursor := make(map[string]*page), ""
-	for _, page := range known {
-		byCursor[cursor], cursor = page, page.cursor
-	}
 	fresh := listing{}
-	for cursor = ""; ; {
+	for cursor := ""; ; {
 		query := ""
 		if cursor != "" {
 			query = "&cursor=" + escape(cursor, "")
 		}
-		next, err := c.page(ctx, selection{prefix: prefix, values: true}, query, byCursor[cursor])
+		var old *page
+		if len(fresh) < len(known) {
+			old = known[len(fresh)]
+		}
+		next, err := c.page(ctx, selection{prefix: prefix, values: true}, query, old)
 		if err != nil {
 			return nil, err
 		}

@@ -90,6 +90,7 @@ type scanOptions struct {
 	// id receives the id of the first page, if wantsID is set.
 	id      *string
 	wantsID bool
+	isLoose bool
 }
 
 func (o *scanOptions) check(title string) error {
@@ -146,6 +147,10 @@ func (o lockOption) setLock(lo *lockOptions) { o(lo) }
 type startOption string
 
 func (o startOption) setScan(so *scanOptions) { so.start = string(o) }
+
+type noSnapshotOption struct{}
+
+func (noSnapshotOption) setScan(so *scanOptions) { so.isLoose = true }
 
 type listingIDOption struct{ id *string }
 
@@ -209,6 +214,9 @@ func Shared() LockOption {
 
 // Start begins a scan at this key, or at the next one if it does not exist.
 func Start(key string) ScanOption { return startOption(key) }
+
+// NoSnapshot makes each request of a scan read at its own time. The scan can then show a part of a transaction, and can pause for any time.
+func NoSnapshot() ScanOption { return noSnapshotOption{} }
 
 // ListingID makes a scan write the id of its first page to id, also if there are no keys. A watch that starts [From] this id receives every
 // later change. If the scan has several pages, the watch can repeat changes that the scan has already returned.

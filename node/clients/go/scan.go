@@ -19,6 +19,8 @@ type selection struct {
 	values bool
 	// moment is the id of the snapshot, or empty for the current state.
 	moment string
+	// isLoose means that each page is read at its own time.
+	isLoose bool
 }
 
 func (s selection) title() string { return fmt.Sprintf("scan %q", s.prefix) }
@@ -43,7 +45,7 @@ type page struct {
 }
 
 // Scan returns the keys that begin with the prefix, in the order of their bytes, with their values. It requests more keys as needed, and the
-// timeout applies to each request. Keys that change during the scan can have their old or new value. An error ends the scan.
+// timeout applies to each request. All keys are from one snapshot, unless the options have [NoSnapshot]. An error ends the scan.
 //
 //	for item, err := range store.Scan(ctx, "session/") {
 func (c *Client) Scan(ctx context.Context, prefix string, options ...ScanOption) iter.Seq2[Item, error] {
@@ -73,6 +75,7 @@ func (c *Client) items(ctx context.Context, selected selection, options []ScanOp
 			yield(Item{}, err)
 			return
 		}
+		selected.isLoose = chosen.isLoose
 		query := ""
 		if chosen.start != "" {
 			query = "&start=" + escape(chosen.start, "/")
@@ -102,13 +105,19 @@ func (c *Client) items(ctx context.Context, selected selection, options []ScanOp
 // page requests a page. It returns the known one, if there is one, when nothing has changed.
 func (c *Client) page(ctx context.Context, selected selection, query string, known *page) (*page, error) {
 	op := &operation{title: selected.title(), method: http.MethodGet, path: "/v1/kv", query: selected.query() + query}
+	op.header = map[string]string{}
+	if !selected.isLoose {
+		op.header["Prefer"] = "snapshot"
+	}
 	if known != nil && known.tag != "" {
-		op.header = map[string]string{"If-None-Match": known.tag}
+		op.header["If-None-Match"] = known.tag
 	}
 	var read *page
 	op.read = func(answer *response) (err error) {
 		if answer.status == http.StatusNotModified && known != nil {
-			read = known
+			// The known cursor leads to an earlier snapshot.
+			read = new(*known)
+			read.cursor = cmp.Or(answer.header.Get("Annulus-Next"), known.cursor)
 			return nil
 		}
 		read, err = readPage(answer)

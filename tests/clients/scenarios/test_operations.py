@@ -1,10 +1,11 @@
 """Operations on a store without faults."""
 
+import itertools
 import threading
 
 from local_store import Store, send
 from scenario import Scenarios, User, scenario
-from waiting import until
+from waiting import in_background, until
 
 
 class Operations(Scenarios):
@@ -41,6 +42,26 @@ class Operations(Scenarios):
         values = {f"{user.prefix}{number}": str(number) for number in range(1100)}
         self.store.write(values)
         self.assertEqual(user.connect().call("scan", prefix=user.prefix), values)
+
+    @scenario
+    def test_listings_with_several_pages_never_show_half_a_transaction(self, user: User) -> None:
+        first, last = user.prefix + "a", user.prefix + "z"
+        self.store.write({first: "0", last: "0"} | {f"{user.prefix}m{number}": "" for number in range(1100)})
+        client, stop = user.connect(), threading.Event()
+        states = client.follow(user.prefix)
+
+        def write() -> None:
+            for number in itertools.takewhile(lambda _: not stop.is_set(), range(1, 100_000)):
+                puts = [{"put": {"key": key, "value": str(number)}} for key in (first, last)]
+                self.store.request("POST", "/v1/txn", {"id": f"{user.prefix}{number}".replace("/", "-"), "then": puts})
+
+        writer = in_background(write)
+        try:
+            listings = [client.call("scan", prefix=user.prefix) for _ in range(5)] + [states.call("next") for _ in range(5)]
+        finally:
+            stop.set()
+        writer.result()
+        self.assertEqual([(len(keys), keys[first]) for keys in listings], [(1102, keys[last]) for keys in listings])
 
     @scenario
     def test_a_put_with_a_failed_condition_changes_nothing(self, user: User) -> None:

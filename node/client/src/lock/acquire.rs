@@ -71,6 +71,7 @@ pub struct Request {
     description: String,
     mode: Mode,
     ttl: Duration,
+    reserve: Duration,
     wait: Wait,
     idempotency_key: Option<String>,
     deadline: Option<Duration>,
@@ -96,7 +97,19 @@ impl Request {
         let (name, description, mode) = (name.to_vec(), String::new(), Mode::Exclusive);
         let (ttl, wait) = (Duration::from_secs(10), Wait::For(Duration::ZERO));
         let (idempotency_key, deadline, grace) = (None, None, None);
-        Self { client, name, owner, description, mode, ttl, wait, idempotency_key, deadline, grace }
+        Self {
+            client,
+            name,
+            owner,
+            description,
+            mode,
+            ttl,
+            reserve: Duration::ZERO,
+            wait,
+            idempotency_key,
+            deadline,
+            grace,
+        }
     }
 
     /// Sets the human-readable name of the holder, 1 to 255 bytes. The default is `process-<pid>`.
@@ -123,6 +136,13 @@ impl Request {
     /// before this process loses the lock.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
+        self
+    }
+
+    /// Sets the time that this process needs to stop its work. The store's lease is longer by this time. So after [`Loss::RanOut`](super::Loss),
+    /// no other client gets the lock for 99 % of it. The sum is at most 24 hours.
+    pub fn reserve(mut self, reserve: Duration) -> Self {
+        self.reserve = reserve;
         self
     }
 
@@ -273,6 +293,7 @@ struct Acquisition {
     description: String,
     mode: Mode,
     ttl: Duration,
+    reserve: Duration,
     /// The end of the wait, or `None` to wait forever.
     until: Option<BootInstant>,
     deadline: Duration,
@@ -318,7 +339,8 @@ fn still_queued(denial: &Error) -> CallError {
 
 impl Acquisition {
     fn new(request: Request) -> Result<Self> {
-        let Request { client, name, owner, description, mode, ttl, wait, idempotency_key, deadline, grace } = request;
+        let Request { client, name, owner, description, mode, ttl, reserve, wait, idempotency_key, deadline, grace } =
+            request;
         let name = name_of(&name)?;
         if !(MIN_TTL_MS..=MAX_TTL_MS).contains(&millis(ttl)) {
             return Err(invalid("lease", &format!("{ttl:?}"), "it must be 500ms to 24h"));
@@ -342,14 +364,18 @@ impl Acquisition {
         };
         let deadline = deadline.unwrap_or(client.deadline());
         let grace = grace.unwrap_or(deadline);
-        Ok(Self { client, name, owner, description, mode, ttl, until, deadline, grace, message })
+        // The longest lease has no space for the reserve, which then takes up to half of it.
+        let longest = Duration::from_millis(MAX_TTL_MS);
+        let reserve = reserve.min(longest / 2);
+        let ttl = ttl.min(longest - reserve);
+        Ok(Self { client, name, owner, description, mode, ttl, reserve, until, deadline, grace, message })
     }
 
     /// Creates the guard for a granted lock and starts renewing it.
     fn into_lock(self, granted: &Granted) -> Lock {
-        let Self { client, name, owner, mode, ttl, .. } = self;
+        let Self { client, name, owner, mode, ttl, reserve, .. } = self;
         let (lease, store) = (Lease::new(granted.ends), client.directory().changeable_store());
-        Lock::new(Holding { client, name, token: granted.token, store, owner, mode, ttl, lease })
+        Lock::new(Holding { client, name, token: granted.token, store, owner, mode, ttl, reserve, lease })
     }
 
     /// Retries until there is a final result or the time is up.
@@ -434,7 +460,7 @@ impl Acquisition {
             let wait = self.wait(BootInstant::now());
             let body = LockWish {
                 owner: self.owner.as_str().into(),
-                ttl_ms: millis(self.ttl).into(),
+                ttl_ms: millis(self.ttl + self.reserve).into(),
                 wait_ms: Some(millis(wait).into()),
                 mode: Some(mode_text(self.mode).into()),
                 description: Some(self.description.as_str().into()),
@@ -473,7 +499,7 @@ impl Acquisition {
                 let error = unexpected_write(&reply);
                 return Attempt::Retry(CallError { error, cause: Some(UnknownCause::Unreported) });
             };
-            let ends = lease::ends(reply.sent, Duration::from_millis(granted.valid_ms));
+            let ends = lease::ends(reply.sent, Duration::from_millis(granted.valid_ms).saturating_sub(self.reserve));
             if ends <= BootInstant::now() {
                 let reason = "the response arrived after the end of the lease".into();
                 let error = Error::OutcomeUnknown { reason };

@@ -51,6 +51,8 @@ pub(super) struct Holding {
     pub(super) owner: String,
     pub(super) mode: Mode,
     pub(super) ttl: Duration,
+    /// The store's lease is longer than `ttl` by this time.
+    pub(super) reserve: Duration,
     pub(super) lease: Lease,
 }
 
@@ -99,6 +101,11 @@ impl Lock {
     /// Returns how long the lock stays valid without a renewal, or zero if it was lost.
     pub fn valid_for(&self) -> Duration {
         self.holding.lease.left(BootInstant::now())
+    }
+
+    /// Returns the [reserve](super::Request::reserve), which follows [`Self::valid_for`].
+    pub fn reserve(&self) -> Duration {
+        self.holding.reserve
     }
 
     /// Waits until the lock is lost, and returns the reason. This method is cancel safe.
@@ -176,7 +183,7 @@ async fn renew(holding: Arc<Holding>) {
 impl Holding {
     /// Renews the lock once, with a timeout of `within`. Returns the new expiry time.
     async fn renewed(&self, within: Duration) -> Result<BootInstant> {
-        let body = LockRenewal { token: self.token, ttl_ms: millis(self.ttl).into() };
+        let body = LockRenewal { token: self.token, ttl_ms: millis(self.ttl + self.reserve).into() };
         let mut message = post(path(Route::LockRenew, &self.name, "")?, json(&body));
         require_store(&mut message.headers, self.store);
         // Renewals are idempotent. Use only part of the lease, so that the error is recorded and another call can
@@ -188,7 +195,7 @@ impl Holding {
             return Err(refusal(&reply));
         }
         let renewed: LockRenewed = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
-        Ok(ends(reply.sent, Duration::from_millis(renewed.valid_ms)))
+        Ok(ends(reply.sent, Duration::from_millis(renewed.valid_ms).saturating_sub(self.reserve)))
     }
 
     async fn release(&self) -> Result<()> {

@@ -25,8 +25,9 @@ const LOCK: &str = "Percent-encoded name of the pod's lock that protects this wr
  does not hold it, or if it was acquired with a different `owner`.";
 const IDEMPOTENCY_KEY: &str = "The idempotency key that the sidecar used for a write. Only in problems of the type `outcome-unknown`. If you \
  retry with this Idempotency-Key, the write is applied only once.";
-const OWNER: &str = " If omitted, the lock belongs to the pod: a repeated request returns the same token, and writes \
-                     can use Annulus-Lock.";
+const OWNER: &str = " If omitted, the lock belongs to the pod, and writes can use Annulus-Lock.";
+const REENTRANT: &str = "Returns the same token if the pod already holds the lock, for example to a restarted process. By default, a \
+ second request of the pod waits like any other client.";
 
 const RENEWAL: &str = "Renewal mode. `pod` (default): the sidecar renews the lock until it is released or the pod ends, even if the \
  process dies. `connection`: the sidecar renews it while the response is open. The first line is the grant, and \
@@ -87,6 +88,7 @@ fn extend(description: &mut Value, timeout_by_default: Duration) {
     if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
         properties
             .insert("renewal".to_owned(), json!({"type": "string", "enum": Renewal::ALL, "description": RENEWAL}));
+        properties.insert("reentrant".to_owned(), json!({"type": "boolean", "description": REENTRANT}));
     }
     if let Some(owner) = schema.pointer_mut("/properties/owner").and_then(Value::as_object_mut) {
         let about = owner.get("description").and_then(Value::as_str).unwrap_or_default().to_owned();

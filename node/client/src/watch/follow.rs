@@ -26,8 +26,7 @@ pub struct Follow {
 }
 
 impl Client {
-    /// Follows all keys with a prefix, such as a configuration. A watch reports the changes, and each result is a listing. So a
-    /// result that fits into one page never shows half a transaction.
+    /// Follows all keys with a prefix, such as a configuration. A watch reports the changes, and each result is one snapshot.
     pub async fn follow(&self, prefix: impl AsRef<[u8]>) -> Result<Follow> {
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         let watch = self.watch().prefix(&prefix).start().await?;

@@ -6,17 +6,17 @@ import { Item, keyPath, readItem, segment, toKey, toText, versionOf } from './wi
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./transport.js').Response} Response */
 /** @typedef {import('./wire.js').Data} Data */
-/** @typedef {{ start?: Data } & CallOptions} ScanOptions */
+/** @typedef {{ start?: Data, snapshot?: boolean } & CallOptions} ScanOptions */
 /** @typedef {{ items: Item[], cursor: string | null, id: string, tag?: string }} Page */
 
 /**
- * All keys of a prefix. `pages` has each page by the end of its query, and `id` is that of the first page.
- * @typedef {{ items: Item[], id: string, pages: Map<string, Page> }} Listing
+ * All keys of a prefix. `id` is that of the first page.
+ * @typedef {{ items: Item[], id: string, pages: Page[] }} Listing
  */
 
 const PAGE_KEYS = 1000;
 /** The checks of `ScanOptions`. */
-export const SCAN_OPTIONS = { start: is.data, ...CALL_OPTIONS };
+export const SCAN_OPTIONS = { start: is.data, snapshot: is.flag, ...CALL_OPTIONS };
 
 /** Sends the reads of a client or of a moment. */
 export class Reads {
@@ -68,15 +68,14 @@ export class Reads {
    * @returns {Promise<Listing>}
    */
   async list(prefix, options, known) {
-    /** @type {Map<string, Page>} */
-    const pages = new Map();
+    /** @type {Page[]} */
+    const pages = [];
     for (let query = /** @type {string | null} */ (''); query !== null; ) {
-      const page = /** @type {Page} */ (await this.#page(prefix, true, query, known?.pages.get(query), options));
-      pages.set(query, page);
+      const page = /** @type {Page} */ (await this.#page(prefix, true, query, known?.pages[pages.length], options));
+      pages.push(page);
       query = nextQuery(page);
     }
-    const all = [...pages.values()];
-    return { items: all.flatMap(({ items }) => items), id: all[0].id, pages };
+    return { items: pages.flatMap(({ items }) => items), id: pages[0].id, pages };
   }
 
   /**
@@ -85,16 +84,22 @@ export class Reads {
    * @param {boolean} values
    * @param {string} more
    * @param {Page} [known]
-   * @param {CallOptions} [options]
+   * @param {ScanOptions} [options]
    * @returns {Promise<Page>}
    */
-  async #page(prefix, values, more, known, options) {
+  async #page(prefix, values, more, known, { snapshot, ...options } = {}) {
     is.data(prefix, 'the prefix');
     const query = [...this.#parameters, `prefix=${segment(prefix)}&limit=${PAGE_KEYS}&values=${values}${more}`].join('&');
     /** @type {Record<string, string>} */
     const headers = known?.tag === undefined ? {} : { 'If-None-Match': known.tag };
+    if (snapshot !== false) headers.Prefer = 'snapshot';
     /** @param {Response} response */
-    const read = (response) => (response.status === 304 && known ? known : readPage(response));
+    const read = (response) => {
+      if (response.status !== 304 || !known) return readPage(response);
+      // The known cursor leads to an earlier snapshot.
+      const cursor = response.headers['annulus-next'];
+      return typeof cursor === 'string' ? { ...known, cursor } : known;
+    };
     return this.#calls.call({ method: 'GET', path: '/v1/kv', effect: 'read', query, headers }, read, options);
   }
 }

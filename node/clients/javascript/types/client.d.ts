@@ -44,7 +44,7 @@ export declare class Client extends Writes {
      * Yields the keys that begin with `prefix`, in the order of their bytes, with their values.
      *
      * `start` is the first key, or the next one if it does not exist. More keys are requested as needed, and `timeoutMs` applies to each request.
-     * Keys that change during the scan can have their old or new value.
+     * All keys are from one snapshot. With `snapshot: false`, each request reads at its own time, and a pause has no limit.
      * @param {Data} [prefix]
      * @param {ScanOptions} [options]
      * @returns {AsyncGenerator<Item, void, void>}

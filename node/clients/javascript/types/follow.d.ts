@@ -1,7 +1,7 @@
 /**
  * Follows a prefix. A watch reports that something has changed, and a listing provides the content.
  *
- * A watch alone could show half a transaction, but a page of a listing cannot. While there is no working watch, the listing is repeated at an
+ * A watch alone could show half a transaction, but a listing cannot. While there is no working watch, the listing is repeated at an
  * interval: with older members, beyond the limit of watches, or behind a proxy that buffers events.
  */
 export type Calls = import('./calls.js').Calls;

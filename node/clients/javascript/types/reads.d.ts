@@ -5,6 +5,7 @@ export type Response = import('./transport.js').Response;
 export type Data = import('./wire.js').Data;
 export type ScanOptions = {
     start?: Data;
+    snapshot?: boolean;
 } & CallOptions;
 export type Page = {
     items: Item[];
@@ -15,13 +16,14 @@ export type Page = {
 export type Listing = {
     items: Item[];
     id: string;
-    pages: Map<string, Page>;
+    pages: Page[];
 };
 /** The checks of `ScanOptions`. */
 export declare const SCAN_OPTIONS: {
     timeoutMs: import("./arguments.js").Check;
     signal: import("./arguments.js").Check;
     start: import("./arguments.js").Check;
+    snapshot: import("./arguments.js").Check;
 };
 /** Sends the reads of a client or of a moment. */
 export declare class Reads {

@@ -35,7 +35,7 @@ class StateSource(Source[dict[str, Item]]):
         self._interval = None if interval is None else _arguments.seconds("interval", interval)
         self._watch: EventSource | None = None
         super().__init__(calls)
-        self._pages: dict[str, Page] = {}
+        self._pages: list[Page] = []
         self._returned: dict[str, tuple[int, bytes]] | None = None
         self._listed = -math.inf
         self._open_at = -math.inf
@@ -61,7 +61,7 @@ class StateSource(Source[dict[str, Item]]):
         elif self._is_for_closed_client:
             self.closed.set()
         while not self.closed.is_set:
-            items = {item.key: item for page in self._pages.values() for item in page.items}
+            items = {item.key: item for page in self._pages for item in page.items}
             # A store that has replaced another one can repeat its versions.
             state = {key: (item.version, item.value) for key, item in items.items()}
             if state != self._returned:
@@ -74,12 +74,13 @@ class StateSource(Source[dict[str, Item]]):
 
     async def _refresh(self) -> None:
         """Requests the pages that have changed."""
-        pages: dict[str, Page] = {}
+        pages: list[Page] = []
+        known = iter(self._pages)
         position: str | None = ""
         try:
             while position is not None:
-                pages[position] = await self._listing.fetch(position, self._pages.get(position), self.closed)
-                position = pages[position].next
+                pages.append(await self._listing.fetch(position, next(known, None), self.closed))
+                position = pages[-1].next
         finally:
             self._listed = time.monotonic()
         self._pages, self._is_outdated = pages, False
@@ -98,7 +99,7 @@ class StateSource(Source[dict[str, Item]]):
         await self.closed.wait(max(self._listed + (default if self._interval is None else self._interval) - time.monotonic(), 0))
 
     async def _open_watch(self) -> None:
-        after = self._pages[""].id
+        after = self._pages[0].id
         if self._watch is None and after is not None and time.monotonic() >= self._open_at:
             self._watch = EventSource(self._calls, self._query, after)
             # `close` may have looked for a watch before this one existed.
@@ -117,7 +118,7 @@ class StateSource(Source[dict[str, Item]]):
             self._is_in_reset = isinstance(event, ResetEvent) or (self._is_in_reset and not is_progress)
             if isinstance(event, ResetEvent):
                 # The tags may be from another store.
-                self._pages = {position: dataclasses.replace(page, tag=None) for position, page in self._pages.items()}
+                self._pages = [dataclasses.replace(page, tag=None) for page in self._pages]
 
     def _disconnect(self) -> None:
         watch, self._watch = self._watch, None

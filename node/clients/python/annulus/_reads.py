@@ -28,8 +28,9 @@ class Page:
 class Pages:
     """Requests the pages of one listing in turn."""
 
-    def __init__(self, calls: Calls, query: str, first: str, timeout: float) -> None:
+    def __init__(self, calls: Calls, query: str, first: str, timeout: float, snapshot: bool) -> None:
         self._calls = calls
+        self._headers = {"Prefer": "snapshot"} if snapshot else {}
         self._query = query
         self._next: str | None = first
         self._timeout = timeout
@@ -44,9 +45,9 @@ class Pages:
 
     async def fetch(self, position: str, cached: Page | None = None, stop: Flag | None = None) -> Page:
         """Returns the page at a position. The store does not send it if it is the same as `cached`."""
-        headers = {"If-None-Match": cached.tag} if cached and cached.tag else {}
+        headers = self._headers | ({"If-None-Match": cached.tag} if cached and cached.tag else {})
         request = Request("GET", "/v1/kv", query=self._query + position, headers=headers, stop=stop)
-        return await self._calls.call(request, lambda it: cached if cached and it.status == 304 else _read_page(it), self._timeout)
+        return await self._calls.call(request, lambda it: _read_page(it, cached), self._timeout)
 
 
 class Reads:
@@ -62,12 +63,12 @@ class Reads:
         request = Request("GET", key_path(raw), query="&".join(self._scope), key=raw)
         return await self._calls.call(request, lambda response: read_key(raw, response), timeout)
 
-    def pages(self, prefix: Data, start: Data | None, values: bool, timeout: float | None) -> Pages:
+    def pages(self, prefix: Data, start: Data | None, values: bool, timeout: float | None, snapshot: bool = True) -> Pages:
         """Checks the arguments of a listing, without a request."""
         shows_values = str(_arguments.flag("values", values)).lower()
         query = [f"prefix={segment(_arguments.data('prefix', prefix))}", f"limit={PAGE_KEYS}", f"values={shows_values}", *self._scope]
         first = "" if start is None else f"&start={segment(_arguments.data('start', start))}"
-        return Pages(self._calls, "&".join(query), first, self._calls.time_limit(timeout))
+        return Pages(self._calls, "&".join(query), first, self._calls.time_limit(timeout), _arguments.flag("snapshot", snapshot))
 
     async def listing(self, prefix: Data, values: bool, timeout: float | None) -> Listing:
         """Returns all pages, with the id of the first one."""
@@ -89,7 +90,11 @@ def read_key(key: bytes, response: Response) -> Item | None:
     return Item(to_text(key), response.body, version_of(response), None if ttl is None else int(ttl.removesuffix("ms")) / 1000)
 
 
-def _read_page(response: Response) -> Page:
+def _read_page(response: Response, cached: Page | None) -> Page:
+    if cached and response.status == 304:
+        # The known cursor leads to an earlier snapshot.
+        cursor = response.headers.get("annulus-next")
+        return cached if cursor is None else Page(cached.items, f"&cursor={segment(cursor.encode())}", cached.tag, cached.id)
     page = json.loads(response.body)
     position = None if page["cursor"] is None else f"&cursor={segment(page['cursor'].encode())}"
     return Page([read_item(item) for item in page["items"]], position, response.headers.get("etag"), page.get("id"))

@@ -55,8 +55,7 @@ fn renewal(parts: &Parts, body: &[u8]) -> Result<Renewal, Problem> {
 /// A lock request that passed the sidecar's validation.
 struct LockParams {
     owner: String,
-    /// Whether the request is for the whole pod: it has neither an owner nor an idempotency key.
-    is_for_pod: bool,
+    is_reentrant: bool,
     ttl: Duration,
     wait: Duration,
     mode: Mode,
@@ -87,9 +86,8 @@ impl Drop for PendingLock<'_> {
 impl LockParams {
     /// Returns `None` for an invalid request. The store will reject it with the reason.
     fn read(parts: &Parts, body: &[u8], owner: &str) -> Option<Self> {
-        let PodLockWish { owner: requested_owner, ttl_ms, wait_ms, mode, description, renewal: _ } =
+        let PodLockWish { owner: requested_owner, ttl_ms, wait_ms, mode, description, reentrant, renewal: _ } =
             serde_json::from_slice(body).ok()?;
-        let names_no_owner = requested_owner.is_none();
         let owner = requested_owner.unwrap_or_else(|| owner.to_owned());
         let (wait_ms, description) = (wait_ms.unwrap_or(0), description.unwrap_or_default());
         let mode = mode.as_deref().map_or(Some(Mode::Exclusive), mode_of)?;
@@ -99,7 +97,6 @@ impl LockParams {
             (Some(key), None) => Some(key.to_str().ok().filter(|key| is_valid_idempotency_key(key))?.to_owned()),
             (Some(_), Some(_)) => return None,
         };
-        let is_for_pod = names_no_owner && idempotency_key.is_none();
         let has_condition = parts.headers.keys().any(|name| name.as_str().starts_with("if-"));
         let is_plain = query::without(parts.uri.query(), "timeout").is_empty()
             && query::is_timed(parts.uri.query())
@@ -110,7 +107,15 @@ impl LockParams {
             && (1..=MAX_OWNER_BYTES).contains(&owner.len())
             && description.len() <= MAX_DESCRIPTION_BYTES;
         let (ttl, wait) = (Duration::from_millis(ttl_ms), Duration::from_millis(wait_ms));
-        (is_plain && fits).then_some(Self { owner, is_for_pod, ttl, wait, mode, description, idempotency_key })
+        (is_plain && fits).then_some(Self {
+            owner,
+            is_reentrant: reentrant,
+            ttl,
+            wait,
+            mode,
+            description,
+            idempotency_key,
+        })
     }
 
     fn request(&self, client: &Client, name: &Name, time: Duration) -> Request {
@@ -161,7 +166,10 @@ pub(crate) async fn acquire(edge: &Edge, parts: Parts, body: &mut RequestBody) -
             }
             Ok(response(reply))
         }
-        Err(refused) => not_granted(edge, refused),
+        Err(mut refused) => {
+            refused.reply.iter_mut().for_each(|reply| explain_own_lock(edge, &name, &params, reply));
+            not_granted(edge, refused)
+        }
     }
 }
 
@@ -201,8 +209,22 @@ fn not_granted(edge: &Edge, refused: Refused) -> Result<Response, Problem> {
     }
 }
 
-/// If the request is for the pod and the pod already holds the lock, renews the lock and returns the same token.
-/// Otherwise a restarted application would wait for its own lock.
+/// Names the remedy if the holder has the owner of the request, because a restarted application would wait for its own lock.
+fn explain_own_lock(edge: &Edge, name: &Name, params: &LockParams, reply: &mut Reply) {
+    let held = |keeper: &mut super::Keeper, now| keeper.held_by(now, name, &params.owner, params.mode);
+    if reply.problem().is(Kind::LockHeld)
+        && edge.locks.with(held).is_some()
+        && let Ok(mut problem) = serde_json::from_slice::<Value>(&reply.body)
+        && let Some(Value::String(detail)) = problem.get_mut("detail")
+    {
+        detail.push_str("; this pod holds it, and a restarted application can take it back with `\"reentrant\": true`");
+        reply.body = json(&problem);
+        reply.headers.remove(http::header::CONTENT_LENGTH);
+    }
+}
+
+/// If the request is reentrant and its owner already holds the lock, renews the lock and returns the same token. This is not the default, because
+/// two workers of a pod have the same owner.
 async fn held_already(
     edge: &Edge,
     name: &Name,
@@ -210,7 +232,7 @@ async fn held_already(
     time: Duration,
 ) -> Result<Option<Response>, Problem> {
     let held = |keeper: &mut super::Keeper, now| keeper.held_by(now, name, &params.owner, params.mode);
-    let Some(token) = edge.locks.with(held).filter(|_| params.is_for_pod) else { return Ok(None) };
+    let Some(token) = edge.locks.with(held).filter(|_| params.is_reentrant) else { return Ok(None) };
     let body = LockRenewal { token, ttl_ms: millis(params.ttl).into() };
     let message = post(path(Route::LockRenew, name, "")?, json(&body));
     let (target, safety) = (Target::Leader(name.bytes()), Safety::Idempotent);
@@ -224,10 +246,11 @@ async fn held_already(
     Ok(Some(response(reply)))
 }
 
-/// Adds the default owner and removes `renewal`, so that the store reports the real error in the request.
+/// Adds the default owner and removes the sidecar's fields, so that the store reports the real error in the request.
 fn with_owner(body: Bytes, owner: &str) -> Bytes {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(&body) else { return body };
-    if fields.remove("renewal").is_none() && fields.contains_key("owner") {
+    let is_reentrant = fields.get("reentrant").is_some_and(Value::is_boolean) && fields.remove("reentrant").is_some();
+    if fields.remove("renewal").is_none() && !is_reentrant && fields.contains_key("owner") {
         return body;
     }
     fields.entry("owner").or_insert_with(|| owner.into());
@@ -391,8 +414,8 @@ mod tests {
     fn request_without_an_owner_belongs_to_the_pod() {
         let params = read(request("?timeout=2s", None), r#"{"ttl_ms":1000}"#).unwrap();
         assert_eq!((params.owner.as_str(), params.ttl, params.wait), ("pod-1", Duration::from_secs(1), Duration::ZERO));
-        assert!(params.is_for_pod);
-        assert!(!read(request("", Some(("idempotency-key", "k"))), r#"{"ttl_ms":1000}"#).unwrap().is_for_pod);
+        assert!(!params.is_reentrant);
+        assert!(read(request("", None), r#"{"ttl_ms":1000,"reentrant":true}"#).unwrap().is_reentrant);
         let body = r#"{"owner":"me","ttl_ms":1000,"wait_ms":5,"mode":"shared","description":"d"}"#;
         let params = read(request("", Some(("idempotency-key", "k"))), body).unwrap();
         assert_eq!(

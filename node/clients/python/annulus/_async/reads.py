@@ -17,13 +17,17 @@ class AsyncReadable:
         """Returns a key with its value, or `None` if it does not exist."""
         return await self._reads.get(key, timeout)
 
-    def scan(self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None) -> AsyncIterator[Item]:
+    def scan(
+        self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None, snapshot: bool = True
+    ) -> AsyncIterator[Item]:
         """Yields the keys that begin with `prefix` with their values, for `async for`. See `Client.scan`."""
-        return _items(self._reads.pages(prefix, start, True, timeout))
+        return _items(self._reads.pages(prefix, start, True, timeout, snapshot))
 
-    def keys(self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None) -> AsyncIterator[str]:
+    def keys(
+        self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None, snapshot: bool = True
+    ) -> AsyncIterator[str]:
         """Yields the keys that begin with `prefix` without their values. Otherwise it is like `scan`."""
-        return (item.key async for item in _items(self._reads.pages(prefix, start, False, timeout)))
+        return (item.key async for item in _items(self._reads.pages(prefix, start, False, timeout, snapshot)))
 
 
 class AsyncMoment(AsyncReadable):

@@ -18,17 +18,17 @@ class Readable:
         """Returns a key with its value, or `None` if it does not exist."""
         return run(self._reads.get(key, timeout))
 
-    def scan(self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None) -> Iterator[Item]:
+    def scan(self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None, snapshot: bool = True) -> Iterator[Item]:
         """Yields the keys that begin with `prefix`, in the order of their bytes, with their values.
 
         `start` is the first key, or the next one if it does not exist. More keys are requested as needed, and `timeout` applies to each
-        request. Outside a moment, keys that change during the scan can have their old or new value.
+        request. All keys are from one snapshot. With `snapshot=False`, each request reads at its own time, and a pause has no limit.
         """
-        return _items(self._reads.pages(prefix, start, True, timeout))
+        return _items(self._reads.pages(prefix, start, True, timeout, snapshot))
 
-    def keys(self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None) -> Iterator[str]:
+    def keys(self, prefix: Data = "", *, start: Data | None = None, timeout: float | None = None, snapshot: bool = True) -> Iterator[str]:
         """Yields the keys that begin with `prefix` without their values. Otherwise it is like `scan`."""
-        return (item.key for item in _items(self._reads.pages(prefix, start, False, timeout)))
+        return (item.key for item in _items(self._reads.pages(prefix, start, False, timeout, snapshot)))
 
 
 class Moment(Readable):
