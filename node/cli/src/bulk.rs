@@ -17,10 +17,10 @@ const PAGE: u32 = 1000;
 
 /// Changes when keys expire.
 pub(crate) async fn touch(arguments: args::Touch) -> Result<(), Failure> {
-    let args::Touch { keys, ttl: NewTtl(ttl), connect, write } = arguments;
+    let args::Touch { keys, ttl: NewTtl(ttl), fence, connect, write } = arguments;
     let names: Vec<Vec<u8>> = keys.iter().map(|key| input::name(key)).collect();
     let client = connect.client()?;
-    let touched = unless_interrupted(client.touch(&names, ttl)).await?;
+    let touched = unless_interrupted(client.touch_fenced(&names, ttl, fence.get()?.as_ref())).await?;
     let mut absent = Vec::new();
     for (key, touched) in names.iter().zip(touched) {
         let Some(touched) = touched else {
@@ -57,9 +57,9 @@ pub(crate) async fn delete_prefix(arguments: args::Delete) -> Result<(), Failure
             return Err(Failure::Refused("nothing was deleted".to_owned()));
         }
     }
-    let (mut total, mut more) = (0, true);
+    let (mut total, mut more, fence) = (0, true, arguments.fence.get()?);
     while more {
-        let deleting = unless_interrupted(client.delete_some(&prefix, arguments.fence.as_ref())).await;
+        let deleting = unless_interrupted(client.delete_some(&prefix, fence.as_ref())).await;
         let (deleted, has_more) = deleting.map_err(|failure| match failure {
             Failure::OutcomeUnknown(_) => Failure::OutcomeUnknown(format!(
                 "not finished: at least {} were deleted, and perhaps up to {PAGE} more. Run the command again to delete the rest.",
@@ -87,7 +87,7 @@ pub(crate) async fn delete_prefix(arguments: args::Delete) -> Result<(), Failure
 
 async fn count(client: &Client, prefix: &[u8]) -> Result<u64, Failure> {
     let scan = Scan { prefix: prefix.to_vec().into(), limit: Some(PAGE), ..Scan::default() };
-    let (mut pages, mut count) = (client.pages(scan), 0);
+    let (mut pages, mut count) = (client.pages(scan).without_snapshot(), 0);
     while let Some(page) = pages.next().await? {
         count += page.entries.len() as u64;
     }

@@ -25,7 +25,7 @@ pub(crate) async fn put(put: Put) -> Result<(), Failure> {
         condition: put.condition.condition(),
         idempotency_key: put.idempotency.idempotency_key,
         idempotency_age: put.idempotency.idempotency_age,
-        fence: put.fence,
+        fence: put.fence.get()?,
         deadline: None,
     };
     let client = put.connect.client()?;
@@ -76,7 +76,7 @@ pub(crate) async fn delete(delete: Delete) -> Result<(), Failure> {
         condition: delete.condition.condition(),
         idempotency_key: delete.idempotency.idempotency_key,
         idempotency_age: delete.idempotency.idempotency_age,
-        fence: delete.fence,
+        fence: delete.fence.get()?,
         deadline: None,
     };
     let client = delete.connect.client()?;
@@ -108,6 +108,9 @@ pub(crate) async fn scan(scan: Scan) -> Result<(), Failure> {
     let mut pages = client.pages(request);
     if let Some(start) = &scan.start {
         pages = pages.start_at(input::name(start));
+    }
+    if scan.no_snapshot {
+        pages = pages.without_snapshot();
     }
     if scan.sizes {
         pages = pages.with_sizes();

@@ -1,14 +1,17 @@
 //! `annulus export`: keys as lines of JSON.
 //!
 //! ```text
-//! {"key":"session/7","value":"x","version":12,"ttl_ms":29500}
+//! {"key":"session/7","mark":"start","value":"x","version":12,"ttl_ms":29500}
+//! {"key":"session/8","value":"y","version":15}
+//! {"key":"session/9","mark":{"end":3},"value":"z","version":9}
 //! ```
 //!
-//! Only one page is kept in memory, so the number of keys is unlimited. Each page is a consistent snapshot, but the
-//! export as a whole is one only for a keyspace.
+//! Only one page is kept in memory, so the number of keys is unlimited. The marks show an import whether the file is complete. They are fields,
+//! because programs expect a key in each line. An export of one key has none.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,8 +19,8 @@ use annulus_client::{Entry, Pages, Scan};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, insert_bytes, keys};
 use annulus_command::{eprintln, input};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::args;
@@ -34,7 +37,7 @@ const LINE_PREFIXES: [&[u8]; 2] = [b"{\"key\":\"", b"{\"key_base64\":\""];
 
 /// Writes keys as lines of JSON.
 pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
-    let args::Export { prefix, source, file, resume, connect } = arguments;
+    let args::Export { prefix, source, file, resume, no_snapshot, connect } = arguments;
     let keyspace = keyspace_data::selected(&source, false, "scan URL --values")?;
     if resume && keyspace.is_some() && source.revision.is_none() {
         return Err(Failure::Usage(
@@ -55,17 +58,35 @@ pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
         }
         Some(path) => Target::New(path),
     };
-    let last = if let Target::Continued(_, last) = &target { last.as_deref() } else { None };
-    last.inspect(|last| eprintln!("annulus: resuming after `{}`", output::name(last)));
+    if let Target::Continued(_, earlier) = &mut target {
+        match &earlier.last {
+            Some(_) if earlier.is_complete => {
+                eprintln!("annulus: the export is complete already. Nothing was changed.");
+                return Ok(());
+            }
+            Some((last, _)) if no_snapshot || keyspace.is_some() => {
+                eprintln!("annulus: resuming after `{}`", output::name(last));
+            }
+            Some(_) => {
+                eprintln!(
+                    "annulus: starting again, so that the export is one snapshot; --no-snapshot continues it instead"
+                );
+                *earlier = Earlier::default();
+            }
+            None => {}
+        }
+    }
+    let last = if let Target::Continued(_, earlier) = &target { earlier.key() } else { None };
     let mut pages = if let Some(keyspace) = keyspace {
         Origin::Keyspace(Box::new(Snapshot::start(keyspace, &connect, &source, &prefix, last, PAGE).await?))
     } else {
         let scan = Scan { prefix: prefix.into(), limit: Some(PAGE), values: true, ..Scan::default() };
-        Origin::Keys(Box::new(last.into_iter().fold(connect.client()?.pages(scan), Pages::start_at)))
+        let pages = last.into_iter().fold(connect.client()?.pages(scan), Pages::start_at);
+        Origin::Keys(Box::new(if no_snapshot { pages.without_snapshot() } else { pages }))
     };
     let mut count = 0;
     let written = tokio::select! {
-        written = write(&mut pages, &mut target, &mut count) => written,
+        written = write(&mut pages, target, &mut count) => written,
         () = signalled() => {
             let revision = if keyspace.is_some() { " and the --revision above" } else { "" };
             let remedy = if path.is_some() { format!(". Add --resume{revision} to continue.") } else { String::new() };
@@ -92,18 +113,34 @@ impl Origin {
     }
 }
 
-async fn write(pages: &mut Origin, target: &mut Target<'_>, count: &mut u64) -> Result<(), Failure> {
-    while let Some(page) = pages.next().await? {
-        // The file is created when the store has responded, so that a failed export leaves none.
-        let (out, last) = target.open()?;
-        let mut out = BufWriter::new(out);
-        for entry in page.iter().filter(|entry| last != Some(&entry.key[..])) {
-            writeln!(out, "{}", line(entry))?;
+/// Each line waits for the next key, because the last one needs a mark.
+async fn write(pages: &mut Origin, target: Target<'_>, count: &mut u64) -> Result<(), Failure> {
+    // The file is created or cut when the store has responded, so that a failed export changes nothing.
+    let mut page = pages.next().await?;
+    let (out, earlier) = target.open()?;
+    let (mut out, mut has_start) = (BufWriter::new(out), earlier.has_start);
+    let (last_key, mut waiting) = earlier.last.unzip();
+    let mut lines = earlier.lines;
+    let mut put = |mut line: Value, is_last: bool, out: &mut BufWriter<_>| {
+        lines += 1;
+        let is_first = lines == 1;
+        has_start = if is_first { !is_last } else { has_start };
+        line.as_object_mut().and_then(|fields| fields.remove("mark"));
+        if has_start && (is_first || is_last) {
+            line["mark"] = json!(if is_first { Mark::Start } else { Mark::End(lines) });
+        }
+        writeln!(out, "{line}")
+    };
+    while let Some(entries) = page {
+        for entry in entries.iter().filter(|entry| last_key.as_deref() != Some(&entry.key[..])) {
+            waiting.replace(line(entry)).map(|line| put(line, false, &mut out)).transpose()?;
             *count += 1;
         }
         out.flush()?;
+        page = pages.next().await?;
     }
-    Ok(())
+    waiting.map(|line| put(line, true, &mut out)).transpose()?;
+    Ok(out.flush()?)
 }
 
 fn line(entry: &Entry) -> Value {
@@ -118,62 +155,82 @@ enum Target<'a> {
     Stdout,
     /// A file that does not exist yet.
     New(&'a Path),
-    /// A file, and the key of its last line.
-    Continued(File, Option<Vec<u8>>),
+    Continued(File, Earlier),
 }
 
-/// The writer, and the last key that the file already contains.
-type Opened<'a> = (Box<dyn Write + 'a>, Option<&'a [u8]>);
+/// The content of an interrupted export.
+#[derive(Debug, Default)]
+struct Earlier {
+    /// Size of the lines before the last complete one, which is written again.
+    bytes: u64,
+    /// Number of these lines.
+    lines: u64,
+    /// The key and the content of the last complete line.
+    last: Option<(Vec<u8>, Value)>,
+    has_start: bool,
+    is_complete: bool,
+}
+
+impl Earlier {
+    fn key(&self) -> Option<&[u8]> {
+        self.last.as_ref().map(|(key, _)| &key[..])
+    }
+}
 
 impl<'a> Target<'a> {
-    /// Continues an export. Removes an incomplete last line.
     fn continued(path: &'a Path, prefix: &[u8]) -> Result<Self, Failure> {
         if !path.exists() {
             return Ok(Self::New(path));
         }
         let failed = |error: &io::Error| Failure::system(format!("`{}` can't be continued", path.display()), error);
-        let mut file = OpenOptions::new().read(true).write(true).open(path).map_err(|error| failed(&error))?;
-        let last = complete(&mut file).map_err(|error| failed(&error))?;
-        if last.as_ref().is_some_and(|last| !last.starts_with(prefix)) {
+        let file = OpenOptions::new().read(true).write(true).open(path).map_err(|error| failed(&error))?;
+        let earlier = read_earlier(&file).map_err(|error| failed(&error))?;
+        if earlier.key().is_some_and(|last| !last.starts_with(prefix)) {
             let detail = format!("`{}` is an export of other keys. Nothing was changed.", path.display());
             return Err(Failure::Usage(detail));
         }
-        Ok(Self::Continued(file, last))
+        Ok(Self::Continued(file, earlier))
     }
 
-    fn open(&mut self) -> Result<Opened<'_>, Failure> {
-        if let Self::New(path) = self {
-            let file = OpenOptions::new().write(true).create(true).truncate(false).open(&**path);
-            let failed = |error| Failure::system(format!("`{}` can't be written", path.display()), &error);
-            *self = Self::Continued(file.map_err(failed)?, None);
-        }
+    fn open(self) -> Result<(Box<dyn Write>, Earlier), Failure> {
         Ok(match self {
-            Self::Continued(file, last) => (Box::new(file), last.as_deref()),
-            _ => (Box::new(io::stdout().lock()), None),
+            Self::Stdout => (Box::new(io::stdout().lock()), Earlier::default()),
+            Self::New(path) => {
+                let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
+                let failed = |error| Failure::system(format!("`{}` can't be written", path.display()), &error);
+                (Box::new(file.map_err(failed)?), Earlier::default())
+            }
+            Self::Continued(mut file, earlier) => {
+                file.set_len(earlier.bytes)?;
+                file.seek(SeekFrom::End(0))?;
+                (Box::new(file), earlier)
+            }
         })
     }
 }
 
-/// Cuts an incomplete last line off an export, and moves to its end. Returns the key of the last complete line.
-fn complete(file: &mut File) -> io::Result<Option<Vec<u8>>> {
-    let (mut end, mut last) = (0, None);
-    let mut reader = BufReader::new(&*file);
-    let mut text = Vec::new();
+/// Reads an export, whose last line can be incomplete.
+fn read_earlier(file: &File) -> io::Result<Earlier> {
+    let (mut earlier, mut end) = (Earlier::default(), 0);
+    let mut reader = BufReader::new(file);
+    let (mut text, mut last) = (Vec::new(), None);
     loop {
         text.clear();
         let read = reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut text)?;
         let Some(complete) = text.strip_suffix(b"\n") else { break };
-        let key = serde_json::from_slice::<Line>(strip_bom(complete)).ok().and_then(|line| line.key());
-        last = Some(key.ok_or_else(not_an_export)?);
+        let line: Line = serde_json::from_slice(strip_bom(complete)).map_err(|_| not_an_export())?;
+        earlier.has_start |= line.mark == Some(Mark::Start);
+        (earlier.is_complete, earlier.bytes) = (matches!(line.mark, Some(Mark::End(_))), end);
+        earlier.lines += u64::from(last.is_some());
+        last = Some((line.key().ok_or_else(not_an_export)?, strip_bom(complete).to_vec()));
         end += read as u64;
     }
     let rest = strip_bom(&text);
     if !LINE_PREFIXES.iter().any(|beginning| rest.starts_with(beginning) || beginning.starts_with(rest)) {
         return Err(not_an_export());
     }
-    file.set_len(end)?;
-    file.seek(SeekFrom::End(0))?;
-    Ok(last)
+    earlier.last = last.map(|(key, line)| serde_json::from_slice(&line).map(|line| (key, line))).transpose()?;
+    Ok(earlier)
 }
 
 fn not_an_export() -> io::Error {
@@ -197,6 +254,16 @@ pub(crate) struct Line {
     ttl_ms: Option<u64>,
     #[serde(rename = "version")]
     _version: Option<IgnoredAny>,
+    pub(crate) mark: Option<Mark>,
+}
+
+/// The place of a line in an export with several keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Mark {
+    Start,
+    /// Has the number of keys.
+    End(u64),
 }
 
 impl Line {
@@ -227,12 +294,12 @@ mod tests {
         let path = folder.path().join("export");
         for rest in ["", "{\"k", "{\"key\":\"c\",\"va"] {
             fs::write(&path, format!("{COMPLETE}{rest}")).unwrap();
-            let mut target = Target::continued(&path, b"p/").unwrap_or_else(|failure| panic!("{failure}"));
-            let (mut out, last) = target.open().unwrap_or_else(|failure| panic!("{failure}"));
-            assert_eq!(last, Some(&b"p/b"[..]));
-            out.write_all(b"next").unwrap();
+            let target = Target::continued(&path, b"p/").unwrap_or_else(|failure| panic!("{failure}"));
+            let (mut out, earlier) = target.open().unwrap_or_else(|failure| panic!("{failure}"));
+            assert_eq!(earlier.key(), Some(&b"p/b"[..]));
+            writeln!(out, "{}", earlier.last.unwrap().1).unwrap();
             drop(out);
-            assert_eq!(fs::read_to_string(&path).unwrap(), format!("{COMPLETE}next"));
+            assert_eq!(fs::read_to_string(&path).unwrap(), COMPLETE);
         }
     }
 

@@ -34,7 +34,8 @@ impl Store for Members {
             Action::Get => self.0.keyspace(name).await,
             Action::Create(settings) => self.0.create_keyspace(name, settings).await,
             Action::Change(settings) => self.0.change_keyspace(name, settings).await,
-            Action::Delete => self.0.delete_keyspace(name).await,
+            Action::Delete { keeps_rules: false } => self.0.delete_keyspace(name).await,
+            Action::Delete { keeps_rules: true } => self.0.delete_keyspace_keeping_rules(name).await,
         };
         result.map_err(failure)
     }

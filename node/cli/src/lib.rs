@@ -83,6 +83,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Locks(locks) => block_on(lock::list(locks)),
         Command::Txn(txn) => block_on(txn::run(*txn)),
         Command::Txns(txns) => block_on(txn::list(txns)),
+        Command::Supervise(supervise) => block_on(lock::supervise(supervise)),
         Command::Tied(tied) => lock::tied(tied),
         Command::Keyspaces(keyspaces) => block_on(keyspaces::run(&keyspaces)),
         Command::Ring(ring) => block_on(ring::run(ring)),

@@ -13,11 +13,13 @@ async fn a_dry_run_predicts_the_import() {
     let shell = Shell { folder: folder.path(), ..dev.shell() };
     shell.write("consul", CONSUL);
     shell.run("txn --put new/b=2 --put new/c=9", 0);
-    let (import, keys) = ("import consul --strip-prefix app/ --prefix new/", || shell.run("scan --values", 0).0);
+    let (import, keys) =
+        ("import consul --strip-prefix app/ --prefix new/ --drop-flags", || shell.run("scan --values", 0).0);
+    shell.check("import consul", 2, "add --drop-flags");
 
     let (plan, summary) = shell.run(&format!("{import} --dry-run"), 0);
     assert_eq!(plan, "create\tnew/a\nsame\tnew/b\noverwrite\tnew/c\n");
-    assert!(summary.contains("Would create 1 key, and overwrite 2") && summary.contains("Consul flags"), "{summary}");
+    assert!(summary.contains("Would create 1 key, and overwrite 2"), "{summary}");
     assert_eq!(shell.run(&format!("{import} --dry-run --if-absent --from 3"), 0).0, "skip\tnew/c\n");
     assert_eq!(keys(), "new/b\t2\nnew/c\t9\n");
 
@@ -33,7 +35,7 @@ async fn an_invalid_file_or_folder_changes_nothing() {
     let shell = Shell { folder: folder.path(), ..dev.shell() };
     let cut = r#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}],"more":true,"count":2}"#;
     shell.write("cut", cut);
-    shell.check("import cut", 2, "without --limit. Nothing was imported.");
+    shell.check("import cut", 2, "without --limit, or add --allow-partial. Nothing was imported.");
     std::fs::create_dir_all(folder.path().join("files/db")).unwrap();
     shell.write("files/db/url", "here");
     shell.write("files/large", &"x".repeat((1 << 20) + 1));

@@ -167,3 +167,14 @@ async fn status_does_not_take_the_member_of_another_store_for_its_own() {
     let shown = String::from_utf8(shell.start("status").wait_with_output().unwrap().stdout).unwrap();
     assert!(shown.contains("Another store responds at the client address of node-2"), "{shown}");
 }
+
+#[tokio::test]
+async fn a_store_that_grows_from_one_member_survives_the_loss_of_another() {
+    let machines = Machines::new().await;
+    let (shell, [_first, _second, third]) = (machines.shell(0), [0, 1, 2].map(|node| machines.start(node, "")));
+    shell.run(&machines.init(&[0], "--partitions 8"), 0);
+    (0..16).for_each(|key| drop(shell.run(&format!("put {key} v"), 0)));
+    shell.run(&format!("members add {} {} --wait", machines.addresses(1)[1], machines.addresses(2)[1]), 0);
+    drop(third);
+    assert_eq!(shell.run("scan --timeout 60s", 0).0.lines().count(), 16);
+}

@@ -1,6 +1,7 @@
 //! A short test with real processes for each feature. `cargo test` runs them, and `tests/processes/long` has the long ones.
 
 mod backups;
+mod copies;
 mod etcd;
 mod imports;
 mod incidents;

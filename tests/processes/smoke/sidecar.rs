@@ -11,7 +11,11 @@ async fn a_sidecar_forwards_writes_and_releases_its_locks_when_it_stops() {
     assert_eq!(dev.shell().run("get greeting", 0).0, "hello");
 
     let granted = http.send(Method::POST, &sidecar.address(), "/v1/locks/job", &[], r#"{"ttl_ms": 60000}"#).await;
-    assert_eq!(granted.unwrap().status, 200);
+    let token = granted.unwrap().json()["token"].as_u64().unwrap();
+    let again = async |body| http.send(Method::POST, &sidecar.address(), "/v1/locks/job", &[], body).await.unwrap();
+    let second_worker = again(r#"{"ttl_ms": 60000}"#).await;
+    assert!(second_worker.status == 423 && second_worker.text().contains("reentrant"), "{}", second_worker.text());
+    assert_eq!(again(r#"{"ttl_ms": 60000, "reentrant": true}"#).await.json()["token"], token);
     dev.shell().check("lock job --no-wait -E 9 -- true", 9, "pod-1");
     sidecar.terminate();
     assert!(sidecar.until_exited().await.success());

@@ -140,7 +140,8 @@ SESSIONS = [
             r"members remove": Note(before="annulus members undrain node-2"),
         },
         setup="export ANNULUS_ENDPOINT=10.0.0.1:7070",
-        replacements={"/var/lib/annulus": "node-1", r"^annulus init": r"\g<0> --partitions 4"},
+        # The changelog has the step `--open`.
+        replacements={"/var/lib/annulus": "node-1", r"^annulus init": r"\g<0> --partitions 4 --open"},
         blocks=(1, 2, 5),
     ),
     Session(
@@ -159,7 +160,7 @@ SESSIONS = [
     Session(
         "docs/recovery.md",
         {r"members recover": Note(typed="node-2,node-3", after=has("a", "1"))},
-        setup="member 1; member 2; member 3; annulus init 10.0.0.{1,2,3} --partitions 4\n"
+        setup="member 1; member 2; member 3; annulus init 10.0.0.{1,2,3} --partitions 4 --open\n"
         "export ANNULUS_ENDPOINT=10.0.0.1:7070; annulus put a 1; retry annulus get a --consistency stale; stop $NODE_2 $NODE_3",
     ),
     Session(
@@ -282,7 +283,7 @@ SESSIONS = [
             ),
         },
         setup="export ANNULUS_CLIENT_ADVERTISE=node-1.example:7070 ANNULUS_ADMIN_ADVERTISE=node-1.example:7170\n"
-        "member 1; annulus init node-1.example --partitions 4; annulus put a 1 --endpoint node-1.example:7070\n"
+        "member 1; annulus init node-1.example --partitions 4 --open; annulus put a 1 --endpoint node-1.example:7070\n"
         "echo '{metadata: {name: orders}, spec: {subjects: [{user: alice}], allow: [{keys: orders/, can: [read]}]}}' >rules.yaml",
         replacements={"…": "$(options 1) --audit-log audit.log"},
         blocks=(4, 5, 6, 7),

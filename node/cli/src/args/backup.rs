@@ -233,6 +233,12 @@ pub(crate) struct RestoreBackup {
     /// With --keyspace: give the restored keyspace this quota, and fail if its keys exceed it
     #[arg(long, value_parser = input::size, value_name = "SIZE", requires = "keyspace")]
     pub(crate) quota: Option<u64>,
+    /// Restore although this store admits clients that the store of the backup has kept out
+    #[arg(long)]
+    pub(crate) allow_open: bool,
+    /// Do not restore the access rules, limits, tokens and passwords of the backup
+    #[arg(long, conflicts_with_all = ["prefix", "keyspace"])]
+    pub(crate) no_policy: bool,
     /// Show the state that would be restored, and all warnings. This changes nothing, and needs no store
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use annulus_client::lock::Fence;
 use annulus_client::{Condition, Consistency, Version};
 use annulus_command::connect::Connect;
 use annulus_command::exit::ExitCodes;
@@ -13,6 +12,8 @@ use annulus_command::output::{Format, OutputOptions};
 use annulus_command::time::{self, Time};
 use annulus_types::keyspace::Name;
 use clap::{Args, ValueEnum};
+
+use super::fence::Fencing;
 
 const RETRY_HELP: &str = "To retry a write safely in a script, pass the same --idempotency-key to every attempt, and the time since the first \
                            attempt. In bash, SECONDS measures that time:\n\n  \
@@ -55,9 +56,8 @@ pub(crate) struct Put {
     pub(crate) condition: Conditions,
     #[command(flatten)]
     pub(crate) idempotency: Idempotency,
-    /// Write only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE
-    #[arg(long, value_name = "NAME=TOKEN")]
-    pub(crate) fence: Option<Fence>,
+    #[command(flatten)]
+    pub(crate) fence: Fencing,
     /// Maximum size of the value; a larger value is not sent
     #[arg(long, default_value = "1MiB", value_parser = input::size, value_name = "SIZE")]
     pub(crate) max_value: u64,
@@ -171,9 +171,8 @@ pub(crate) struct Delete {
     pub(crate) condition: Conditions,
     #[command(flatten)]
     pub(crate) idempotency: Idempotency,
-    /// Delete only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE
-    #[arg(long, value_name = "NAME=TOKEN")]
-    pub(crate) fence: Option<Fence>,
+    #[command(flatten)]
+    pub(crate) fence: Fencing,
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
@@ -210,6 +209,9 @@ pub(crate) struct Scan {
     /// Read consistency
     #[arg(long, value_enum, default_value = "linearizable", value_name = "LEVEL")]
     pub(crate) consistency: ConsistencyLevel,
+    /// Read each page at its own time. The output can then show a part of a transaction
+    #[arg(long)]
+    pub(crate) no_snapshot: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
     /// Output format

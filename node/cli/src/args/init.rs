@@ -17,7 +17,7 @@ use http::uri::Authority;
     after_help = "Run `annulus node` on each machine, with an empty data folder and a unique name. `init` waits for the \
      nodes, creates the store, and returns when all members are ready. It is safe to repeat: an existing store keeps its \
      members and its data. With --tls, a store whose access rules were never changed gets the rule for `owner`.\n\n\
-     Examples:\n  annulus init 10.0.0.1 10.0.0.2 10.0.0.3\n  annulus init 10.0.0.1 10.0.0.2 10.0.0.3 --tls certs"
+     Examples:\n  annulus init 10.0.0.1 10.0.0.2 10.0.0.3 --tls certs\n  annulus init 10.0.0.1 10.0.0.2 10.0.0.3 --open"
 )]
 pub(crate) struct Init {
     /// Admin addresses (HOST or HOST:PORT) of all nodes; the default port is 7170
@@ -26,13 +26,16 @@ pub(crate) struct Init {
     /// Number of partitions, a power of two. It can't be changed later [default: 128]
     #[arg(long, value_name = "COUNT", value_parser = partitions)]
     pub(crate) partitions: Option<u32>,
-    /// Number of replicas of each key [default: 3, or the number of nodes if that is lower]
+    /// Number of replicas of each key [default: 3. With fewer nodes, it rises as you add members]
     #[arg(long, value_name = "COUNT", value_parser = input::replicas, allow_negative_numbers = true)]
     pub(crate) replicas: Option<u32>,
     /// Create a store that requires TLS and credentials. Creates certificates in DIR, or adds hosts to them, and creates the user `owner`
     /// with all rights. The nodes need three of these files, so start them while `init` waits
     #[arg(long, value_name = "DIR")]
     pub(crate) tls: Option<PathBuf>,
+    /// Create a store that requires no credentials, although other machines can reach it
+    #[arg(long, conflicts_with = "tls")]
+    pub(crate) open: bool,
     /// Time to wait for the nodes and the store
     #[arg(long, default_value = "5m", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) timeout: Duration,

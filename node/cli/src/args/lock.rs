@@ -13,8 +13,8 @@ use clap::{Args, ValueHint};
 pub(crate) struct LockedCommand {
     /// Lock name of 1 to 512 bytes, literal or percent-encoded as `locks` prints it
     pub(crate) name: OsString,
-    /// Lease duration, from 500ms to 24h. If this machine fails, other clients get the lock after this time. If the
-    /// store is unreachable for this time, the lock is lost
+    /// The lock is lost if the store is unreachable for this time, from 500ms to 24h. If this machine fails, other clients get the lock after
+    /// this time plus --grace
     #[arg(long, default_value = "10s", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) ttl: Duration,
     /// Owner name to show in listings, 1 to 255 bytes [default: host name and process id]
@@ -23,13 +23,15 @@ pub(crate) struct LockedCommand {
     /// Purpose of the lock to show in listings, up to 255 bytes
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) description: String,
-    /// Time between SIGTERM and SIGKILL for the command when the lock is lost
+    /// Time between SIGTERM and SIGKILL for the command when the lock is lost. The lease is longer by this time
     #[arg(long, default_value = "5s", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) grace: Duration,
-    /// Let the command read from the terminal and receive Ctrl-C and Ctrl-Z. Its child processes are then not
-    /// terminated with it
+    /// Let the command read from the terminal and receive Ctrl-C and Ctrl-Z
     #[arg(long)]
     pub(crate) foreground: bool,
+    /// When the command exits, let the processes that it has started continue without the lock
+    #[arg(long)]
+    pub(crate) leave_children: bool,
     #[command(flatten)]
     pub(crate) codes: ExitCodes,
     #[command(flatten)]
@@ -45,11 +47,12 @@ Environment of the command:
   ANNULUS_TOKEN  Fencing token
   ANNULUS_FENCE  Both, as NAME=TOKEN
 
-Write with `annulus put … --fence \"$ANNULUS_FENCE\"`. Such a write never overwrites a fenced write of a later \
-holder, even if the command is terminated too late.
+Under an exclusive lock, `annulus put`, `delete`, `touch`, `txn` and `import` are fenced: they fail if the lock is lost. \
+--no-fence turns that off.
 
-The signals HUP, INT, QUIT, TERM, USR1 and USR2 are forwarded to the command. If the lock is lost, the command and \
-its process group are terminated. The command can read from the terminal only with --foreground.
+The signals HUP, INT, QUIT, TERM, USR1 and USR2 are forwarded to the command. If the lock is lost, or this process is \
+killed or paused, the command and all its processes end before another client can get the lock. The command can read \
+from the terminal only with --foreground.
 
 --timeout limits the time to connect and to get a response. It does not limit the wait for the lock, which continues \
 even while the store has no leader. `lock --wait` gives up at most one second after its time has passed.
@@ -98,6 +101,23 @@ pub(crate) struct Elect {
 const ELECTION: &str = "Waits until this candidate is elected, then runs the command. Candidates are elected in the order in which \
  they joined. If leadership is lost, the command is terminated and the candidate waits again. If the command \
  exits, on its own or after a forwarded signal, the candidate resigns and exits with the command's exit code.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Supervise {
+    /// File descriptor of the pipe with the messages of the parent
+    pub(crate) pipe: i32,
+    /// Time between SIGTERM and SIGKILL, in milliseconds
+    pub(crate) grace_ms: u64,
+    /// Run the command in this process group instead of its own
+    #[arg(long)]
+    pub(crate) group: Option<i32>,
+    /// Do not end the processes that remain when the command exits
+    #[arg(long)]
+    pub(crate) leave_children: bool,
+    /// The command and its arguments
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Tied {

@@ -3,6 +3,7 @@
 mod backup;
 mod bulk;
 mod data;
+mod fence;
 mod init;
 mod lock;
 mod members;
@@ -34,10 +35,11 @@ pub(crate) use backup::{
     AdminConnect, Backup, BackupCommand, CreateBackup, DeleteBackup, GetBackup, ReadBackup, RestoreBackup, ScanBackup,
     Storage, VerifyBackup,
 };
-pub(crate) use bulk::{Export, Import, ImportFormat, Touch};
+pub(crate) use bulk::{Export, Import, ImportFormat, Leases, Touch};
 pub(crate) use data::{ConsistencyLevel, Delete, Get, Put, Scan, Source};
+pub(crate) use fence::WRITE_FENCE;
 pub(crate) use init::Init;
-pub(crate) use lock::{Elect, Lock, LockedCommand, Tied};
+pub(crate) use lock::{Elect, Lock, LockedCommand, Supervise, Tied};
 pub(crate) use members::{Add, Change, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
 pub(crate) use node::Node;
 pub(crate) use standby::{Follow, HandOver, Promote, Standby, StandbyCommand};
@@ -226,6 +228,9 @@ pub(crate) enum Command {
     /// Execute a command that is killed when its parent process exits
     #[command(hide = true)]
     Tied(Tied),
+    /// Run the command of a lock, and end all its processes before the lease ends
+    #[command(hide = true)]
+    Supervise(Supervise),
     /// List, create, change or delete the keyspaces that clients of etcd use
     Keyspaces(Box<Keyspaces<Connect>>),
     /// Show how replicas and leaders are distributed over the members
@@ -436,7 +441,7 @@ mod tests {
             assert_eq!(parse(wrong).unwrap_err().exit_code(), 2, "{wrong}");
         }
         let Ok(Command::Put(put)) = parse("put k v --fence a%2Fb=7") else { panic!() };
-        assert_eq!(put.fence.unwrap().name(), "a/b");
+        assert_eq!(put.fence.get().unwrap().unwrap().name(), "a/b");
         assert_eq!(parse("delete k --fence 7").unwrap_err().kind(), ErrorKind::ValueValidation);
     }
 

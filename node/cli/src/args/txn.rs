@@ -43,9 +43,8 @@ pub(crate) struct Txn {
     /// Transaction id: 1 to 64 letters, digits, -, _, . or ~. It must not start with ~
     #[arg(long)]
     pub(crate) id: Option<String>,
-    /// Commit only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE
-    #[arg(long, value_name = "NAME=TOKEN")]
-    pub(crate) fence: Option<Fence>,
+    #[command(flatten)]
+    pub(crate) fence: super::fence::Fencing,
     #[command(flatten)]
     pub(crate) codes: ExitCodes,
     #[command(flatten)]

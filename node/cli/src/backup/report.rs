@@ -20,7 +20,9 @@ pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
         OtherStore { .. } | SeveralStores(_) | OtherPrimary(_) | OtherArchive(_) | NotFollowed(_) | OwnArchive => {
             Failure::Usage(error.to_string())
         }
-        InvalidPartitions | StoreTooOld | KeyspaceReplaced => Failure::Refused(error.to_string()),
+        InvalidPartitions | StoreTooOld | KeyspaceReplaced | RestoreMoreOpen(_) | PolicyConflict(_) => {
+            Failure::Refused(error.to_string())
+        }
         StandbyFull => Failure::Unavailable(error.to_string()).see("disk-full"),
         NoStandbys
         | UnknownStore(_)
@@ -28,7 +30,7 @@ pub(super) fn failure(error: annulus_backup_coordinator::Error) -> Failure {
         | ForeignStore { .. }
         | HasOwnWrites { .. }
         | CopyInArchive(_)
-        | MoreOpen
+        | MoreOpen(_)
         | NotStandby(_)
         | NotPrimary(_)
         | FirstCopyUnfinished

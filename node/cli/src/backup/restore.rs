@@ -5,7 +5,8 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use annulus_backup::{Point, Repository, Surprise, format_time};
-use annulus_backup_coordinator::restore::{self, Keyspace, Prefix, Replaces, Request, Restored};
+use annulus_backup_coordinator::access;
+use annulus_backup_coordinator::restore::{self, Keyspace, Options, Prefix, Replaces, Request, Restored};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, keys, span};
 use annulus_command::{eprintln, input};
@@ -48,8 +49,13 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
         return Ok(report);
     }
     let store = open::store(&arguments.store).await?;
-    let Restored { point, surprises, bytes, was_finished } =
-        restore::run(&store, &repository, &request, arguments.skip_if_restored, &Stderr).await.map_err(failure)?;
+    let options = Options {
+        skips_if_restored: arguments.skip_if_restored,
+        allows_open: arguments.allow_open,
+        restores_policy: !arguments.no_policy,
+    };
+    let Restored { point, surprises, bytes, was_finished, has_policy } =
+        restore::run(&store, &repository, &request, options, &Stderr).await.map_err(failure)?;
     let warnings = warnings(&surprises);
     if was_finished {
         let text =
@@ -62,7 +68,10 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     }
     let (backup, took, time) = (describe_backup(&point), span(began.elapsed()), format_time(point.time_ms));
     let text = format!("restored {backup} in {took}; the store has {} as of {time}", size(bytes));
-    Ok(report(&point, &warnings, known_keys(&point), bytes, began.elapsed(), text))
+    let mut report = report(&point, &warnings, known_keys(&point), bytes, began.elapsed(), text);
+    report.json["policy"] = json!(has_policy);
+    report.lines.extend(has_policy.then(|| "restored the access rules, limits and credentials".to_owned()));
+    Ok(report)
 }
 
 fn describe_backup(point: &Point) -> String {
@@ -124,6 +133,9 @@ async fn restore_keyspace(
         (format!("would restore {what}; nothing was changed"), None)
     } else {
         let (store, keyspace) = (open::store(&arguments.store).await?, Keyspace { origin, summary: &summary, into });
+        if !arguments.allow_open {
+            access::check_keyspace(&store, &point, name, into).await.map_err(failure)?;
+        }
         let replaces =
             if arguments.replace { arguments.if_id.map_or(Replaces::Any, Replaces::Id) } else { Replaces::None };
         let restored = restore::restore_keyspace(&store, repository, &point, keyspace, replaces, &Stderr);
@@ -150,7 +162,11 @@ async fn restore_prefix(
         restore::count_prefix(repository, &point, &prefix).await
     } else {
         let selected = Prefix { from: &prefix, into: &into, if_absent: arguments.if_absent };
-        restore::copy_prefix(&arguments.store.connect.client()?, repository, &point, selected, &Stderr).await
+        let client = arguments.store.connect.client()?;
+        if !arguments.allow_open {
+            access::check_keys(&client, &point).await.map_err(failure)?;
+        }
+        restore::copy_prefix(&client, repository, &point, selected, &Stderr).await
     };
     let (copied, mut warnings) = (copied.map_err(failure)?, warnings(&surprises));
     if copied.keys + copied.skipped == 0 {

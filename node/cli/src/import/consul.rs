@@ -24,13 +24,16 @@ struct Pair {
 
 /// Reads all entries, and returns their number. Unless the user has named the format, each entry needs `flags`.
 pub(super) fn read(input: &mut dyn Read, is_named: bool, sink: &mut Sink) -> Result<u64, String> {
+    let drops_flags = sink.options.drops_flags;
     document::read(input, "consul kv export", |parser, progress| {
-        List::new(progress, |number, pair| sink.add(number, |notes| convert(pair, number, is_named, notes)))
-            .deserialize(parser)
+        List::new(progress, |number, pair| {
+            sink.add(number, |notes| convert(pair, number, is_named, drops_flags, notes))
+        })
+        .deserialize(parser)
     })
 }
 
-fn convert(pair: Pair, number: u64, is_named: bool, notes: &mut Notes) -> Result<Entry, String> {
+fn convert(pair: Pair, number: u64, is_named: bool, drops_flags: bool, notes: &mut Notes) -> Result<Entry, String> {
     let key = pair.key.into_bytes();
     let invalid = |reason| format!("{}: {reason}", place(ImportFormat::Consul, number, &key));
     if pair.flags.is_none() && !is_named {
@@ -40,6 +43,11 @@ fn convert(pair: Pair, number: u64, is_named: bool, notes: &mut Notes) -> Result
     }
     let value = base64(pair.value.as_deref()).ok_or_else(|| invalid("`value` is not base64"))?;
     if pair.flags.is_some_and(|flags| flags > 0.0) {
+        if !drops_flags {
+            return Err(invalid(
+                "it has flags, which the store can't keep; if no program reads them, add --drop-flags",
+            ));
+        }
         notes.count(Note::Flags, &key);
     }
     if [pair.namespace, pair.partition].iter().flatten().any(|name| !["", "default"].contains(&name.as_str())) {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::document::{self, List, Progress, base64};
 use super::notes::{Note, Notes};
 use super::sink::{Entry, Sink, place};
-use crate::args::ImportFormat;
+use crate::args::{ImportFormat, Leases};
 
 #[derive(Deserialize)]
 struct KeyValue {
@@ -22,6 +22,12 @@ struct KeyValue {
     /// Not an integer, because `jq` writes large numbers with an exponent.
     #[serde(default)]
     lease: Value,
+}
+
+impl KeyValue {
+    fn has_lease(&self) -> bool {
+        !self.lease.is_null() && self.lease != 0
+    }
 }
 
 /// What the responses have shown so far.
@@ -49,15 +55,19 @@ pub(super) fn read(input: &mut dyn Read, is_named: bool, sink: &mut Sink) -> Res
     let entries = document::read(input, "etcdctl get -w json", |parser, progress| {
         parser.deserialize_map(Response { progress, sink, totals: &mut totals })
     })?;
-    if totals.has_more {
+    if totals.has_more && !sink.options.allows_partial {
         return Err(format!(
             "the input is incomplete: it has {}, and `\"more\": true` shows that etcd has more; run `etcdctl get` again \
-             without --limit",
+             without --limit, or add --allow-partial",
             keys(entries)
         ));
     }
     if totals.count > entries {
-        sink.notes.add(format!("etcd has counted {}, but the input has only {entries}", keys(totals.count)));
+        let difference = format!("etcd has counted {}, but the input has only {entries}", keys(totals.count));
+        if !sink.options.allows_partial {
+            return Err(format!("{difference}; if you have filtered them, add --allow-partial"));
+        }
+        sink.notes.add(difference);
     }
     if entries > 0 && !totals.has_value {
         let doubt = "no key has a value; if etcdctl ran with --keys-only, run it again without";
@@ -83,7 +93,12 @@ impl<'de> Visitor<'de> for Response<'_> {
                 "header" => _ = fields.next_value::<IgnoredAny>()?,
                 "kvs" => fields.next_value_seed(List::new(progress, |number, pair: KeyValue| {
                     totals.has_value |= pair.value.is_some();
-                    sink.add(number, |notes| convert(&pair, number, notes))
+                    let leases = sink.options.leases;
+                    if pair.has_lease() && leases == Some(Leases::Skip) {
+                        sink.skip(Note::SkippedLease, &base64(Some(&pair.key)).unwrap_or_default());
+                        return Ok(());
+                    }
+                    sink.add(number, |notes| convert(&pair, number, leases, notes))
                 }))?,
                 "more" => totals.has_more |= fields.next_value::<bool>()?,
                 "count" => totals.count = totals.count.saturating_add(fields.next_value()?),
@@ -94,12 +109,23 @@ impl<'de> Visitor<'de> for Response<'_> {
     }
 }
 
-fn convert(pair: &KeyValue, number: u64, notes: &mut Notes) -> Result<Entry, String> {
+fn convert(pair: &KeyValue, number: u64, leases: Option<Leases>, notes: &mut Notes) -> Result<Entry, String> {
     let invalid = |key: &[u8], field| format!("{}: `{field}` is not base64", place(ImportFormat::Etcd, number, key));
     let key = base64(Some(&pair.key)).ok_or_else(|| invalid(pair.key.as_bytes(), "key"))?;
     let value = base64(pair.value.as_deref()).ok_or_else(|| invalid(&key, "value"))?;
-    if !pair.lease.is_null() && pair.lease != 0 {
-        notes.count(Note::Lease, &key);
-    }
-    Ok(Entry::new(key, value))
+    let ttl = match leases {
+        _ if !pair.has_lease() => None,
+        Some(Leases::Ttl(ttl)) => Some(ttl),
+        Some(Leases::Keep | Leases::Skip) => {
+            notes.count(Note::Lease, &key);
+            None
+        }
+        None => {
+            return Err(format!(
+                "{}: it has a lease, and would never expire; choose --leases skip, --leases keep, or a TTL such as --leases 30s",
+                place(ImportFormat::Etcd, number, &key)
+            ));
+        }
+    };
+    Ok(Entry { ttl, ..Entry::new(key, value) })
 }

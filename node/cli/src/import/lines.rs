@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use annulus_files::{Mistake, json};
 
 use super::sink::{CHUNK_BYTES, Entry, Sink};
-use crate::export::{Line, MAX_LINE_BYTES};
+use crate::export::{Line, MAX_LINE_BYTES, Mark};
 
 const OTHER_FORMATS: &str =
     "; `annulus import` also reads a folder, and the JSON of `consul kv export` and `etcdctl get -w json`";
@@ -13,7 +13,10 @@ const OTHER_FORMATS: &str =
 /// Reads all lines. Returns their number.
 pub(super) fn read(input: impl Read, sink: &mut Sink) -> Result<u64, String> {
     let mut reader = BufReader::with_capacity(CHUNK_BYTES, input);
-    let (mut last, mut text) = (0, Vec::new());
+    // The number of exports that have started and not ended. A file can have several, in any order of lines.
+    let (mut last, mut text, mut open) = (0, Vec::new(), 0_i64);
+    // The keys that these exports have counted, and those in the input.
+    let (mut counted, mut found) = (0_u64, 0);
     loop {
         // The next line can wait for a terminal or a pipe.
         if !reader.buffer().contains(&b'\n') {
@@ -23,15 +26,40 @@ pub(super) fn read(input: impl Read, sink: &mut Sink) -> Result<u64, String> {
         text.clear();
         last += read_object(&mut reader, &mut text).map_err(|error| format!("line {number}: {error}"))?;
         if text.is_empty() {
-            if last == 0 {
-                sink.notes.add("the input is empty; check that the command that wrote it has succeeded".to_owned());
+            return match open {
+                _ if sink.options.allows_partial => Ok(last),
+                1.. => Err(incomplete("its last line is missing")),
+                ..0 => Err(incomplete("its first line is missing")),
+                0 if found < counted => Err(incomplete(&format!("it has {found} of its {counted} keys"))),
+                0 => Ok(last),
+            };
+        }
+        if memchr::memmem::find(&text, b"\"mark\"").is_some()
+            && let Ok(Line { mark: Some(mark), .. }) = serde_json::from_slice(&text)
+        {
+            match mark {
+                Mark::Start => open += 1,
+                Mark::End(keys) => (open, counted) = (open - 1, counted.saturating_add(keys)),
             }
-            return Ok(last);
+        }
+        if open > 0 && !text.ends_with(b"\n") && parse(&text, number).is_err() {
+            if !sink.options.allows_partial {
+                return Err(incomplete(&format!("it ends inside line {number}")));
+            }
+            sink.notes.add(format!("line {number} was cut, and is skipped"));
+            continue;
         }
         if !text.trim_ascii().is_empty() {
+            found += 1;
             sink.add(number, |_| parse(text.trim_ascii(), number))?;
         }
     }
+}
+
+fn incomplete(sign: &str) -> String {
+    format!(
+        "the export is incomplete: {sign}, so it was interrupted, cut or filtered; export the keys again, or add --allow-partial"
+    )
 }
 
 /// Reads one line, or the lines from a single `{` to its `}`. Returns the number of lines.

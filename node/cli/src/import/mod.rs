@@ -11,7 +11,7 @@
 //!
 //! etcdctl reports a cut result after the last key, and a truncated file also shows only at its end. So a file or a folder is
 //! checked completely before the first write. A pipe can't be read twice. The lines of an export are independent of each other,
-//! and are written up to the first invalid one.
+//! so only the marks of a file are checked first. They are then written up to the first invalid one.
 
 mod check;
 mod consul;
@@ -29,7 +29,7 @@ mod write;
 
 use std::pin::pin;
 
-use annulus_client::{Client, Condition};
+use annulus_client::{Client, Condition, PutOptions};
 use annulus_command::exit::Failure;
 use annulus_command::{eprintln, input};
 use annulus_types::key::MAX_VALUE_BYTES;
@@ -42,7 +42,7 @@ use source::{Reading, Source};
 /// Imports the keys, or with `--dry-run` shows what an import would do.
 pub(crate) async fn import(arguments: args::Import) -> Result<(), Failure> {
     let source = Source::new(&arguments.file, arguments.format)?;
-    let client = arguments.connect.silent_client()?;
+    let (client, fence) = (arguments.connect.silent_client()?, arguments.fence.get()?);
     // One listener for both phases, so that no signal is lost between them.
     let mut signal = pin!(signalled());
     let reading = tokio::select! {
@@ -54,7 +54,8 @@ pub(crate) async fn import(arguments: args::Import) -> Result<(), Failure> {
     };
     let Some(reading) = reading else { return Ok(()) };
     let condition = if arguments.if_absent { Condition::Absent } else { Condition::Always };
-    write::run(reading, client, arguments.connect, condition, signal).await
+    let options = PutOptions { condition, fence, ..PutOptions::default() };
+    write::run(reading, client, arguments.connect, options, signal).await
 }
 
 /// Does all that precedes the first write. Returns the keys to write, or `None` after a dry run.
@@ -74,7 +75,11 @@ async fn prepare(arguments: &args::Import, source: &Source, client: &Client) -> 
         strip_prefix: arguments.strip_prefix.as_deref().map(input::name).unwrap_or_default(),
         prefix: arguments.prefix.as_deref().map(input::name).unwrap_or_default(),
         hidden: arguments.hidden,
-        max_value_bytes: None,
+        allows_partial: arguments.allow_partial,
+        allows_empty: arguments.allow_empty,
+        leases: arguments.leases,
+        drops_flags: arguments.drop_flags,
+        ..Options::default()
     };
     if format == ImportFormat::Folder && options.prefix.last().is_some_and(u8::is_ascii_alphanumeric) {
         eprintln!(
@@ -82,7 +87,11 @@ async fn prepare(arguments: &args::Import, source: &Source, client: &Client) -> 
         );
     }
     if format == ImportFormat::Annulus && !arguments.dry_run {
-        return Ok(Some(input.read(options)));
+        if !source.can_repeat() {
+            return Ok(Some(input.read(options)));
+        }
+        check::validate(input.read(Options { skips_items: true, ..options.clone() })).await?;
+        return Ok(Some(source.open().await?.read(options)));
     }
     arguments.connect.watch(client);
     options.max_value_bytes = Some(client.ring().await?.max_value_bytes().unwrap_or(MAX_VALUE_BYTES));

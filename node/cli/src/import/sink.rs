@@ -8,19 +8,25 @@ use bytes::Bytes;
 use tokio::sync::mpsc::Sender;
 
 use super::notes::{Note, Notes};
-use crate::args::ImportFormat;
+use crate::args::{ImportFormat, Leases};
 
 /// The thread passes on keys together, up to this size.
 pub(super) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The arguments that select and rename keys.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Options {
     /// Number of the first item that is imported.
     pub(super) from: u64,
     pub(super) strip_prefix: Vec<u8>,
     pub(super) prefix: Vec<u8>,
     pub(super) hidden: bool,
+    pub(super) allows_partial: bool,
+    pub(super) allows_empty: bool,
+    pub(super) leases: Option<Leases>,
+    pub(super) drops_flags: bool,
+    /// Whether only the completeness of the input is checked.
+    pub(super) skips_items: bool,
     /// The limit of the store. With `None`, the sizes of keys and values are left for the store to check.
     pub(super) max_value_bytes: Option<usize>,
 }
@@ -73,11 +79,21 @@ pub(super) struct Sink {
     sender: Sender<Message>,
     chunk: Vec<Item>,
     chunk_bytes: usize,
+    has_items: bool,
 }
 
 impl Sink {
     pub(super) fn new(options: Options, format: ImportFormat, is_utf16: bool, sender: Sender<Message>) -> Self {
-        Self { options, notes: Notes::default(), format, is_utf16, sender, chunk: Vec::new(), chunk_bytes: 0 }
+        Self {
+            options,
+            notes: Notes::default(),
+            format,
+            is_utf16,
+            sender,
+            chunk: Vec::new(),
+            chunk_bytes: 0,
+            has_items: false,
+        }
     }
 
     /// Adds an item, unless it precedes `--from`. Only then does `parse` run.
@@ -86,7 +102,8 @@ impl Sink {
         number: u64,
         parse: impl FnOnce(&mut Notes) -> Result<Entry, String>,
     ) -> Result<(), String> {
-        if number < self.options.from {
+        self.has_items = true;
+        if number < self.options.from || self.options.skips_items {
             return Ok(());
         }
         let Some(entry) = parse(&mut self.notes).and_then(|entry| self.convert(number, entry)).transpose() else {
@@ -96,6 +113,12 @@ impl Sink {
             size_of::<Item>() + entry.as_ref().map_or_else(String::len, |it| it.key.len() + it.value.len());
         self.chunk.push(Item { number, entry });
         if self.chunk_bytes >= CHUNK_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// Counts an item that the user has chosen to skip.
+    pub(super) fn skip(&mut self, note: Note, name: &[u8]) {
+        self.has_items = true;
+        self.notes.count(note, name);
     }
 
     /// Renames a key, and checks the limits. Returns `None` for a key that is skipped.
@@ -146,6 +169,7 @@ impl Sink {
     pub(super) fn finish(mut self, last: Result<u64, String>) {
         let from = self.options.from;
         let result = self.flush().and(last).and_then(|last| match self.format {
+            _ if !self.has_items && !self.options.allows_empty => Err(no_keys(self.format)),
             _ if from == 1 || from <= last => Ok(()),
             ImportFormat::Annulus => Err(format!("--from {from}: the file has only {last} lines")),
             format => Err(format!("--from {from}: the last {} has the number {last}", unit(format))),
@@ -153,6 +177,16 @@ impl Sink {
         // If the import has stopped, it has reported its own reason.
         let _ = self.sender.blocking_send(Message::End(self.notes, result));
     }
+}
+
+fn no_keys(format: ImportFormat) -> String {
+    let cause = match format {
+        ImportFormat::Annulus => "check that the command that wrote it has succeeded",
+        ImportFormat::Consul => "check the prefix, and the token, without which Consul hides keys",
+        ImportFormat::Etcd => "check the prefix, and whether the keys are in etcd's API v2",
+        ImportFormat::Folder => "check the path",
+    };
+    format!("the input has no keys; {cause}, or add --allow-empty")
 }
 
 /// Names an item in an error, such as "entry 7 (`a/b`)".

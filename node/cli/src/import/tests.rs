@@ -10,7 +10,7 @@ use annulus_command::output::escape_line;
 use super::sink::Options;
 use super::source::{Input, Reading, Source};
 use super::text::Text;
-use crate::args::ImportFormat;
+use crate::args::{ImportFormat, Leases};
 
 /// From Consul 1.7, without its indentation.
 const CONSUL: &str = r#"[{"key":"app/","flags":0,"value":""},{"key":"app/a","flags":0,"value":"YWJjZA=="},
@@ -41,7 +41,11 @@ struct Content {
 }
 
 fn options() -> Options {
-    Options { from: 1, strip_prefix: Vec::new(), prefix: Vec::new(), hidden: false, max_value_bytes: Some(100) }
+    Options { leases: Some(Leases::Keep), drops_flags: true, ..defaults() }
+}
+
+fn defaults() -> Options {
+    Options { from: 1, max_value_bytes: Some(100), ..Options::default() }
 }
 
 async fn collect(mut reading: Reading) -> Content {
@@ -107,8 +111,6 @@ async fn what_is_dropped_or_doubtful_is_reported() {
         (CONSUL.replace("18446744073709551615", "1.8e+19").into(), "the Consul flags of 1 key"),
         (r#"[{"key":"a","flags":0,"value":"","namespace":"shop"}]"#.into(), "the Consul namespace"),
         (ETCD.into(), "the etcd lease of 1 key (`app/bin`) is dropped"),
-        (Vec::new(), "the input is empty"),
-        (r#"{"header":{},"count":7}"#.into(), "etcd has counted 7 keys, but the input has only 0"),
         (utf16(r#"{"key":"a","value":"gr├╝n"}"#, u16::to_le_bytes), "characters outside ASCII in 1 key (`a`)"),
     ] {
         let content = read(bytes).await;
@@ -117,10 +119,46 @@ async fn what_is_dropped_or_doubtful_is_reported() {
 }
 
 #[tokio::test]
-async fn an_empty_result_has_no_keys() {
-    for text in ["[]\n", r#"{"header":{"revision":6}}"#] {
-        let content = read(text).await;
+async fn an_input_without_keys_needs_consent() {
+    for text in ["", "\n", "[]\n", r#"{"header":{"revision":6}}"#] {
+        assert!(read(text).await.error.unwrap().contains("--allow-empty"), "{text}");
+        let content = read_with(text, Options { allows_empty: true, ..options() }).await;
         assert!(content.items.is_empty() && content.notes.is_empty() && content.error.is_none(), "{content:?}");
+    }
+}
+
+#[tokio::test]
+async fn leases_and_flags_need_a_choice() {
+    assert!(read_with(CONSUL, defaults()).await.items[2].contains("--drop-flags"));
+    assert!(read_with(ETCD, defaults()).await.items[2].contains("--leases skip"));
+    assert_eq!(read_with(ETCD, Options { leases: Some(Leases::Skip), ..defaults() }).await.items, KEYS[..2]);
+    let ttl = std::time::Duration::from_secs(30);
+    let mut reading = start(ETCD.as_bytes(), None, Options { leases: Some(Leases::Ttl(ttl)), ..defaults() });
+    let ttls = reading.next().await.unwrap().unwrap().into_iter().map(|item| item.entry.unwrap().ttl);
+    assert_eq!(Vec::from_iter(ttls), [None, None, Some(ttl)]);
+}
+
+#[tokio::test]
+async fn an_export_that_lacks_a_line_needs_consent() {
+    let [first, middle, last] = [
+        "{\"key\":\"a\",\"mark\":\"start\",\"value\":\"1\"}\n",
+        "{\"key\":\"mark\",\"value\":\"\\\"mark\\\":\\\"end\\\"\"}\n",
+        "{\"key\":\"z\",\"mark\":{\"end\":3},\"value\":\"3\"}\n",
+    ];
+    let whole = [first, middle, last].concat();
+    assert_eq!(read(whole.repeat(2)).await.error, None);
+    assert_eq!(read_with(whole.clone(), Options { from: 3, ..options() }).await.error, None);
+    let counted = r#"{"kvs":[{"key":"YQ==","value":"YQ=="}],"count":7}"#;
+    for cut in [
+        [first, middle].concat(),
+        [first, last].concat(),
+        [middle, last].concat(),
+        [first, &middle[..9]].concat(),
+        counted.into(),
+    ] {
+        assert!(read(cut.clone()).await.error.unwrap().contains("--allow-partial"), "{cut}");
+        let content = read_with(cut, Options { allows_partial: true, ..options() }).await;
+        assert!(content.error.is_none() && content.items.iter().all(|it| !it.starts_with("line")), "{content:?}");
     }
 }
 

@@ -24,14 +24,14 @@ pub(super) async fn run(
     mut reading: Reading,
     client: Client,
     connect: Connect,
-    condition: Condition,
+    options: PutOptions,
     signal: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let mut import = Import {
         pipeline: client.pipeline(),
         client,
         connect,
-        condition,
+        options,
         writing: HashMap::new(),
         keys: HashSet::new(),
         results: BTreeMap::new(),
@@ -83,7 +83,7 @@ pub(super) async fn run(
 struct Import {
     client: Client,
     connect: Connect,
-    condition: Condition,
+    options: PutOptions,
     pipeline: Pipeline,
     /// The running writes by their indexes, with the numbers of their items.
     writing: HashMap<usize, (u64, Operation)>,
@@ -139,7 +139,7 @@ impl Import {
         if self.written + self.skipped == 0 && self.writing.is_empty() {
             self.connect.watch(&self.client);
         }
-        let options = PutOptions { ttl: entry.ttl, condition: self.condition, ..PutOptions::default() };
+        let options = PutOptions { ttl: entry.ttl, ..self.options.clone() };
         let put = Operation::put_with(entry.key, entry.value, options);
         // Of two items with one key, the later one is written later. After a failure, only the earlier items finish.
         self.wait_while(|this| !this.pipeline.has_room() || this.keys.contains(put.key()) || this.has_failed).await?;
@@ -169,7 +169,7 @@ impl Import {
         }
         let result = match result.map_err(Failure::from) {
             Ok(_) => Ok(true),
-            Err(Failure::Conflict(_)) if self.condition == Condition::Absent => Ok(false),
+            Err(Failure::Conflict(_)) if self.options.condition == Condition::Absent => Ok(false),
             Err(failure) => Err(Stopped::Store(put.key().clone(), failure)),
         };
         self.has_failed |= result.is_err();

@@ -8,17 +8,18 @@
 
 use std::net::IpAddr;
 
+use annulus_access::Clients;
 use annulus_client::ClusterId;
 use annulus_client::admin::Plan;
 use annulus_client::node::{Bootstrap, MemberSpec, Status};
 use annulus_command::exit::Failure;
 use http::uri::Authority;
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::members;
 
 const DEFAULT_PARTITIONS: u32 = 128;
-const DEFAULT_REPLICAS: u32 = 3;
 
 /// A node that has responded.
 #[derive(Debug, Clone)]
@@ -39,6 +40,8 @@ impl std::fmt::Display for Node {
 pub(super) struct Shape {
     pub(super) partitions: Option<u32>,
     pub(super) replicas: Option<u32>,
+    /// Whether other machines may use the store without credentials.
+    pub(super) may_be_open: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -67,6 +70,9 @@ pub(super) fn decide(nodes: &[Node], shape: Shape) -> Result<Step, Failure> {
         return Ok(Step::Exists(cluster));
     }
     check_new(nodes)?;
+    if !shape.may_be_open {
+        check_closed(nodes)?;
+    }
     let first = nodes.iter().min_by_key(|node| node.status.id).expect("there is a node");
     Ok(Step::Create(first.address.clone(), request(nodes, shape)?))
 }
@@ -122,15 +128,35 @@ fn check_new(nodes: &[Node]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Rejects nodes that other machines could use without credentials.
+fn check_closed(nodes: &[Node]) -> Result<(), Failure> {
+    for node in nodes {
+        let Status { client_address, admin_address, peer_address, other, .. } = &node.status;
+        let advertised = [client_address, admin_address, peer_address].into_iter().flatten().map(String::as_str);
+        let listeners =
+            other.get("listeners").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+        if node.status.security().is_none_or(|security| security.clients == Clients::Open)
+            && let Some(address) = advertised.chain(listeners).find(|address| !is_loopback(address))
+        {
+            return Err(refused(
+                &format!(
+                    "every client that reaches {node} could read and change all keys, because it has the address {address}"
+                ),
+                "Add --tls DIR to require credentials. If you trust the whole network, add --open.",
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn request(nodes: &[Node], shape: Shape) -> Result<Bootstrap, Failure> {
     let specs = nodes.iter().map(|node| members::spec_of(&node.address, node.status.clone(), None));
     let mut members = specs.collect::<Result<Vec<MemberSpec>, _>>()?;
     members.sort_by(|a, b| a.id.cmp(&b.id));
-    let count = u32::try_from(members.len()).unwrap_or(u32::MAX);
     let mut request = Bootstrap {
         cluster: String::new(),
         partitions: shape.partitions.unwrap_or(DEFAULT_PARTITIONS),
-        replication_factor: shape.replicas.unwrap_or(DEFAULT_REPLICAS.min(count)),
+        replication_factor: shape.replicas.unwrap_or_default(),
         members,
     };
     let hash = Sha256::digest(serde_json::to_vec(&request).expect("a request has only text and numbers"));
@@ -219,6 +245,8 @@ mod tests {
 
     use super::*;
 
+    const OPEN: Shape = Shape { partitions: None, replicas: None, may_be_open: true };
+
     fn nodes(count: u8) -> Vec<Node> {
         let node = |number: u8| {
             let [client, admin, peer] = [7070, 7170, 7270].map(|port| format!("10.0.0.{number}:{port}"));
@@ -237,23 +265,34 @@ mod tests {
     }
 
     #[test]
-    fn a_new_store_has_up_to_three_replicas() {
-        for (count, replicas) in [(1, 1), (2, 2), (3, 3), (5, 3)] {
-            let (_, request) = created(&nodes(count), Shape::default());
-            assert_eq!((request.partitions, request.replication_factor), (128, replicas));
+    fn the_store_chooses_the_number_of_replicas_unless_the_user_does() {
+        let replicas = |replicas| created(&nodes(3), Shape { replicas, ..OPEN }).1.replication_factor;
+        assert_eq!([replicas(None), replicas(Some(1))], [0, 1]);
+    }
+
+    #[test]
+    fn an_open_store_beyond_loopback_needs_consent() {
+        let mut local = nodes(1);
+        let status = &mut local[0].status;
+        [status.client_address, status.admin_address, status.peer_address] =
+            [7070, 7170, 7270].map(|port| Some(format!("127.0.0.1:{port}")));
+        created(&local, Shape::default());
+        local[0].status.other.insert("listeners".to_owned(), json!(["0.0.0.0:7070"]));
+        for nodes in [local, nodes(3)] {
+            assert!(decide(&nodes, Shape::default()).unwrap_err().to_string().contains("add --open"));
         }
     }
 
     #[test]
     fn runs_with_any_order_of_addresses_send_the_same_request_to_the_same_node() {
         let reversed = Vec::from_iter(nodes(3).into_iter().rev());
-        assert_eq!(created(&nodes(3), Shape::default()), created(&reversed, Shape::default()));
+        assert_eq!(created(&nodes(3), OPEN), created(&reversed, OPEN));
     }
 
     #[test]
     fn runs_that_differ_never_use_the_same_cluster_id() {
         let (partitions, replicas) = (Some(16), Some(1));
-        let shapes = [Shape::default(), Shape { partitions, replicas: None }, Shape { partitions: None, replicas }];
+        let shapes = [OPEN, Shape { partitions, ..OPEN }, Shape { replicas, ..OPEN }];
         let runs = [3, 4].into_iter().flat_map(|count| shapes.map(|shape| created(&nodes(count), shape).1.cluster));
         assert_eq!(std::collections::BTreeSet::from_iter(runs).len(), 6);
     }
@@ -263,7 +302,7 @@ mod tests {
         for member in 0..3 {
             let mut nodes = nodes(3);
             nodes[member].status.cluster = Some(ClusterId([7; 16]));
-            assert_eq!(decide(&nodes, Shape::default()).unwrap(), Step::Exists(ClusterId([7; 16])));
+            assert_eq!(decide(&nodes, OPEN).unwrap(), Step::Exists(ClusterId([7; 16])));
         }
     }
 
@@ -293,7 +332,7 @@ mod tests {
         for (mistake, cause) in mistakes {
             let mut nodes = nodes(3);
             mistake(&mut nodes);
-            let error = decide(&nodes, Shape::default()).unwrap_err().to_string();
+            let error = decide(&nodes, OPEN).unwrap_err().to_string();
             assert!(error.contains(cause) && error.contains("No node was changed"), "{error}");
         }
     }

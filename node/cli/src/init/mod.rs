@@ -46,7 +46,7 @@ const POLICY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Runs `annulus init`.
 pub(crate) async fn run(arguments: args::Init) -> Result<(), Failure> {
     let addresses = Vec::from_iter(arguments.nodes.iter().map(ToString::to_string));
-    let shape = Shape { partitions: arguments.partitions, replicas: arguments.replicas };
+    let shape = Shape { partitions: arguments.partitions, replicas: arguments.replicas, may_be_open: arguments.open };
     if let Some(replicas) = shape.replicas.filter(|replicas| *replicas as usize > addresses.len()) {
         let count = addresses.len();
         return Err(Failure::Usage(format!(

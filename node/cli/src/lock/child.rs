@@ -1,40 +1,41 @@
-//! Starts, signals and terminates the command that runs under a lock.
-//!
-//! The command gets its own process group. It can then be terminated with all its children, and receives Ctrl-C exactly
-//! once, forwarded by this process. With `--foreground` it stays in this process's group, as with `timeout
-//! --foreground`. It can then use the terminal and receives the terminal's signals, but its children are not terminated
-//! with it.
-//!
-//! On Linux, the command also receives SIGTERM when this process is killed. It is started through `annulus tied`, which
-//! sets the parent-death signal and then calls `exec`. This does not cover the command's children, or a command that
-//! changes its user.
+//! Starts the supervisor of the command, and sends it deadlines and signals. If the supervisor is killed or paused, this process ends the command.
 
 use std::ffi::OsString;
-use std::io::{self, ErrorKind, IsTerminal};
+use std::io::{self, IsTerminal, PipeWriter, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
-use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use annulus_client::lock::Lock;
+use annulus_client::lock::{Lock, Loss, Mode};
+use annulus_clock::{BootInstant, sleep_until};
 use annulus_command::exit::Failure;
-use annulus_command::{eprintln, input, output};
-use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group};
+use annulus_command::{input, output};
+use rustix::io::{FdFlags, fcntl_setfd, ioctl_fionbio};
+use rustix::process::{Signal, getpgrp};
 use tokio::process::{Child, Command};
-use tokio::time::sleep;
 
-use super::signals::{self, Signals, is_termination};
+use super::processes::{self, Descendants};
+use super::signals::Signals;
+use super::supervisor::Message;
 use crate::args;
 
-/// Works even if the executable was replaced or deleted.
-const THIS_PROGRAM: &str = "/proc/self/exe";
+/// Longest time between two reports of the lease to the supervisor.
+const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// SIGKILL is sent at most this long before the lease ends, because it needs time too.
+const KILL_LEAD: Duration = Duration::from_millis(100);
 
 /// A command that was started.
 #[derive(Debug)]
 pub(super) struct Running {
-    child: Child,
-    pid: Pid,
+    supervisor: Child,
+    /// The supervisor terminates the command when the pipe is closed.
+    pipe: Option<PipeWriter>,
+    descendants: Descendants,
+    /// The time of SIGTERM that the supervisor knows.
+    term_at: BootInstant,
+    /// Time between SIGTERM and SIGKILL.
+    grace: Duration,
+    report_interval: Duration,
     /// Whether the command has its own process group.
     is_grouped: bool,
 }
@@ -42,84 +43,97 @@ pub(super) struct Running {
 impl Running {
     /// Starts the command, with the lock's name and token in its environment.
     pub(super) fn start(arguments: &args::LockedCommand, lock: &Lock) -> Result<Self, Failure> {
-        let program = match Path::new(THIS_PROGRAM).exists() {
-            true => THIS_PROGRAM.into(),
-            false => std::env::current_exe().map_err(|error| Failure::system("this program can't be found", &error))?,
-        };
-        let mut command = Command::new(program);
-        command.arg0("annulus").arg("tied").arg(std::process::id().to_string()).arg("--").args(&arguments.command);
+        let failed = |error: io::Error| Failure::system("the command can't be started", &error);
+        let (reader, mut pipe) = io::pipe().map_err(failed)?;
+        // A paused supervisor must not block the renewals.
+        let prepared = fcntl_setfd(&reader, FdFlags::empty()).and_then(|()| ioctl_fionbio(&pipe, true));
+        prepared.map_err(|error| failed(error.into()))?;
+        let reserve = lock.reserve() - lock.reserve() / 100;
+        let (term_at, grace) = (BootInstant::now() + lock.valid_for(), reserve - KILL_LEAD.min(reserve / 2));
+        pipe.write_all(Message::TermAt(term_at).encode().as_bytes()).map_err(failed)?;
+
+        let mut command = Command::from(processes::annulus("supervise")?);
+        command.arg(reader.as_raw_fd().to_string()).arg(grace.as_millis().to_string());
+        command.args(arguments.foreground.then(|| format!("--group={}", getpgrp().as_raw_pid())));
+        command.args(arguments.leave_children.then_some("--leave-children")).arg("--").args(&arguments.command);
         command
             .env("ANNULUS_LOCK", lock_name(&input::name(&arguments.name)))
-            .env("ANNULUS_TOKEN", lock.token().to_string());
-        command.env("ANNULUS_FENCE", lock.fence().to_string());
+            .env("ANNULUS_TOKEN", lock.token().to_string())
+            .env("ANNULUS_FENCE", lock.fence().to_string());
+        // The fenced writes of two shared holders can reject each other.
+        if lock.mode() == Mode::Exclusive {
+            command.env(args::WRITE_FENCE, lock.fence().to_string());
+        }
         // The command must use the store that holds the lock.
         arguments.connect.pass_to(&mut command);
-        if !arguments.foreground {
-            command.process_group(0);
-            // A background process group that reads from the terminal is silently stopped.
-            if io::stdin().is_terminal() {
-                command.stdin(Stdio::null());
-            }
+        // A background process group that reads from the terminal is silently stopped.
+        if !arguments.foreground && io::stdin().is_terminal() {
+            command.stdin(std::process::Stdio::null());
         }
-        let child = command.spawn().map_err(|error| Failure::system("the command can't be started", &error))?;
-        let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).expect("the child has not been reaped");
-        Ok(Self { child, pid, is_grouped: !arguments.foreground })
+        let descendants = Descendants::from_now()?;
+        // In its own group, the supervisor survives a signal to the group of this process.
+        let supervisor = command.process_group(0).spawn().map_err(failed)?;
+        let (report_interval, is_grouped) = (MAX_REPORT_INTERVAL.min(arguments.ttl / 10), !arguments.foreground);
+        Ok(Self { supervisor, pipe: Some(pipe), descendants, term_at, grace, report_interval, is_grouped })
     }
 
-    /// Waits for the command to exit. Returns the exit code as a shell would report it.
+    /// Waits until the command has exited, and all its processes have ended. Returns the exit code as a shell would report it.
     pub(super) async fn ended(&mut self) -> Result<u8, Failure> {
-        let status = self.child.wait().await;
-        status.map(code).map_err(|error| Failure::system("the command can't be waited for", &error))
+        let status = self.supervisor.wait().await;
+        let status = status.map_err(|error| Failure::system("the command can't be waited for", &error))?;
+        if status.code().is_none() {
+            self.descendants.kill().await;
+        }
+        Ok(processes::exit_code(status))
+    }
+
+    pub(super) fn report_interval(&self) -> Duration {
+        self.report_interval
+    }
+
+    /// Sends the end of the lease to the supervisor. Returns a loss if the supervisor may have terminated the command before that.
+    pub(super) fn report(&mut self, lock: &Lock) -> Option<Loss> {
+        // The clock is read first, so that a pause of this process makes the result earlier.
+        let term_at = BootInstant::now() + lock.valid_for();
+        let is_sent = term_at > self.term_at + self.report_interval && self.send(Message::TermAt(term_at));
+        if BootInstant::now() >= self.term_at {
+            return lock.loss().or(Some(Loss::RanOut(None)));
+        }
+        self.term_at = if is_sent { term_at } else { self.term_at };
+        None
     }
 
     /// Forwards a signal, unless the terminal has already sent it to the whole foreground group.
-    pub(super) fn forward(&self, signal: Signal) {
+    pub(super) fn forward(&mut self, signal: Signal) {
         let by_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
         if signal != Signal::TSTP && (self.is_grouped || !by_terminal) {
-            self.send(signal);
+            self.send(Message::Signal(signal));
         }
     }
 
-    /// Sends SIGTERM, then SIGKILL after `grace`. Another termination signal skips the wait and sets `signalled`.
+    /// Ends all processes of the command. They get no time if the store has ended the lock, because another client may hold it already. Another
+    /// termination signal skips the wait and sets `signalled`.
     pub(super) async fn end(
         &mut self,
-        grace: Duration,
+        loss: &Loss,
         signals: &mut Signals,
         signalled: &mut bool,
     ) -> Result<(), Failure> {
-        self.send(Signal::TERM);
-        let killed = sleep(grace);
-        tokio::pin!(killed);
-        loop {
+        if matches!(loss, Loss::RanOut(_)) {
+            self.pipe = None;
             tokio::select! {
-                // Also kill any processes that remain in the group.
-                ended = self.ended() => return ended.map(|_| self.kill_group()),
-                () = &mut killed => break,
-                signal = signals.next() => if is_termination(signal) {
-                    *signalled = true;
-                    break;
-                },
+                _ = self.supervisor.wait() => {}
+                () = sleep_until(self.term_at + self.grace) => {}
+                _ = signals.next_termination() => *signalled = true,
             }
         }
-        self.send(Signal::KILL);
-        self.ended().await.map(|_| self.kill_group())
+        self.descendants.kill().await;
+        self.ended().await.map(drop)
     }
 
-    /// Sends a signal. Ignores errors, because the command may have just exited.
-    fn send(&self, signal: Signal) {
-        // The process id cannot be reused until the child is reaped.
-        let _ = match (self.child.id(), self.is_grouped) {
-            (None, _) => return,
-            (_, true) => kill_process_group(self.pid, signal),
-            (_, false) => kill_process(self.pid, signal),
-        };
-    }
-
-    /// The group id cannot be reused while any process remains in the group.
-    fn kill_group(&self) {
-        if self.is_grouped {
-            let _ = kill_process_group(self.pid, Signal::KILL);
-        }
+    /// Returns false if the supervisor has exited, or has been paused for a long time.
+    fn send(&mut self, message: Message) -> bool {
+        self.pipe.as_mut().is_some_and(|pipe| pipe.write_all(message.encode().as_bytes()).is_ok())
     }
 }
 
@@ -127,28 +141,4 @@ impl Running {
 /// command accepts.
 fn lock_name(name: &[u8]) -> OsString {
     if name.contains(&0) { output::name(name).into() } else { OsString::from_vec(name.to_vec()) }
-}
-
-fn code(status: ExitStatus) -> u8 {
-    let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
-    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
-}
-
-/// Executes a command that is terminated when its parent exits. Returns only on failure. As in shells, the exit code is
-/// 127 if the command is not found, and otherwise 126.
-pub(crate) fn tied(arguments: args::Tied) -> Result<(), Failure> {
-    let Some((program, rest)) = arguments.command.split_first() else {
-        return Err(Failure::Usage("the command is missing".to_owned()));
-    };
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
-        return Err(Failure::system("the parent-death signal can't be set", &error.into()));
-    }
-    // The parent may have exited before the signal was set.
-    if getppid().map(Pid::as_raw_pid) != Some(arguments.parent) {
-        return Err(Failure::Code(signals::code(Signal::TERM)));
-    }
-    let error = std::process::Command::new(program).args(rest as &[OsString]).exec();
-    eprintln!("annulus: the command `{}` can't be run: {error}", program.to_string_lossy());
-    Err(Failure::Code(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }))
 }

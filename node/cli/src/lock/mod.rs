@@ -6,13 +6,21 @@
 //!    └──────────────────────────────────────────────────┘ elect
 //! ```
 //!
-//! The command is terminated as soon as this process knows that the lock is lost. That cannot happen while this process
-//! is stopped (SIGSTOP), and does not reach processes that have left the command's group. The store rejects their
-//! fenced writes.
+//! # Invariant
+//!
+//! When another client can get the lock, no process of the command is left. The store's lease is longer than `--ttl` by `--grace`, so the command
+//! gets SIGTERM when `--ttl` has passed without a renewal, and SIGKILL just before the lease ends. Two processes enforce this, so that one of them can
+//! be killed or paused:
+//!
+//! ```text
+//!  annulus lock ──pipe: deadlines, signals──▶ annulus supervise ──▶ annulus tied, which becomes the command ──▶ its children
+//! ```
 
 mod child;
 mod list;
+mod processes;
 mod signals;
+mod supervisor;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -29,8 +37,8 @@ use crate::args;
 use child::Running;
 use signals::{Signals, code, is_termination};
 
-pub(crate) use child::tied;
 pub(crate) use list::list;
+pub(crate) use supervisor::{supervise, tied};
 
 /// Extra time for the store's response after `--wait` has elapsed.
 const GRACE: Duration = Duration::from_secs(1);
@@ -169,7 +177,7 @@ impl<'a> Runner<'a> {
     /// Builds a request with a new idempotency key, so that its retries keep their place in the queue.
     fn request(&self, wait: Wait) -> Request {
         let request = self.client.lock(input::name(&self.arguments.name)).owner(&self.owner).ttl(self.arguments.ttl);
-        let request = request.description(&self.arguments.description);
+        let request = request.description(&self.arguments.description).reserve(self.arguments.grace);
         let request = request.idempotency_key(format!("{:032x}", rand::random::<u128>()));
         let request = if self.shared { request.shared() } else { request };
         waiting(request, wait)
@@ -264,7 +272,9 @@ impl<'a> Runner<'a> {
             Error::LockHeld(held) => Failure::Conflict(format!("the lock {} is {held}", self.name)),
             Error::OutcomeUnknown { reason } => Failure::OutcomeUnknown(format!(
                 "outcome unknown: {reason}\n  The lock {} may be held by `{}` until its lease ends, in at most {:?}.",
-                self.name, self.owner, self.arguments.ttl
+                self.name,
+                self.owner,
+                self.arguments.ttl + self.arguments.grace
             ))
             .see(troubleshooting::OUTCOME_UNKNOWN),
             error => error.into(),
@@ -319,20 +329,24 @@ impl<'a> Runner<'a> {
                 return Err(failure);
             }
         };
+        let report_interval = running.report_interval();
         let code = loop {
-            tokio::select! {
+            let loss = tokio::select! {
                 code = running.ended() => break code?,
-                loss = lock.lost() => {
-                    running.end(self.arguments.grace, &mut self.signals, &mut signalled).await?;
-                    return Ok(Ended::Lost { loss, signalled });
-                }
+                loss = lock.lost() => Some(loss),
+                () = sleep(report_interval) => running.report(&lock),
                 signal = self.signals.next() => {
                     signalled |= is_termination(signal);
                     running.forward(signal);
+                    None
                 }
+            };
+            if let Some(loss) = loss {
+                running.end(&loss, &mut self.signals, &mut signalled).await?;
+                return Ok(Ended::Lost { loss, signalled });
             }
         };
-        let loss = lock.loss();
+        let loss = lock.loss().or_else(|| running.report(&lock));
         if code == 0 && !signalled && loss.is_none() {
             self.remember_success(&lock).await;
         }
@@ -354,7 +368,7 @@ impl<'a> Runner<'a> {
             Ok(()) => None,
             Err(Error::LockNotHeld(problem)) => Some(Loss::Refused(problem.to_string())),
             Err(error) => {
-                let (name, ttl) = (&self.name, self.arguments.ttl);
+                let (name, ttl) = (&self.name, self.arguments.ttl + self.arguments.grace);
                 eprintln!("annulus: the lock {name} could not be released: {error}. Its lease expires within {ttl:?}.");
                 None
             }

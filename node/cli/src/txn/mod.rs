@@ -110,8 +110,8 @@ fn request(client: &Client, arguments: &args::Txn, json: Option<&str>) -> Result
     if let Some(id) = id {
         request = request.id(id);
     }
-    Ok(match fence {
-        Some(fence) => request.fence(fence.clone()),
+    Ok(match fence.get()? {
+        Some(fence) => request.fence(fence),
         None => request,
     })
 }

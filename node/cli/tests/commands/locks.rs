@@ -17,7 +17,11 @@ use crate::{annulus, body, problem, run};
 /// Generous enough for slow machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The default of `--grace`, by which a lease is longer.
+const GRACE_MS: u64 = 5000;
+
 fn valid(token: u64, valid_ms: u64) -> Value {
+    let valid_ms = valid_ms + GRACE_MS;
     json!({"token": token, "owner": "me", "mode": "exclusive", "ttl_ms": valid_ms, "valid_ms": valid_ms})
 }
 
@@ -75,7 +79,7 @@ async fn is_gone(process: &str) {
     };
     let gone = async {
         while is_running() {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     timeout(TIMEOUT, gone).await.expect("the process did not exit");
@@ -92,7 +96,7 @@ async fn lock_sets_the_environment_releases_and_returns_the_exit_code() {
     let request = body(&fake, 0);
     assert_eq!(
         (&request["wait_ms"], &request["ttl_ms"], &request["mode"]),
-        (&json!(0), &json!(60_000), &json!("exclusive"))
+        (&json!(0), &json!(60_000 + GRACE_MS), &json!("exclusive"))
     );
     assert!(request["owner"].as_str().unwrap().contains(':'), "{request}");
     let last = &fake.seen()[1];
@@ -188,19 +192,62 @@ async fn a_lock_that_is_granted_while_its_command_leaves_the_queue_is_released()
 }
 
 #[tokio::test]
-async fn losing_the_lock_terminates_then_kills_the_process_group() {
-    for (trap, grace) in [("exit 0", "60s"), ("", "500ms")] {
-        // The shell must have started before the first renewal, also on a busy machine.
-        let fake = Fake::start([granted(7, 6000), problem(409, "lock-not-held", &json!({}))]).await;
-        let script = format!("trap '{trap}' TERM; sleep 1000 & echo $!; while :; do wait; done");
-        let arguments = ["lock", "l", "--ttl", "6s", "--grace", grace, "--", "sh", "-c", &script];
+async fn a_lock_that_the_store_has_ended_kills_the_command_at_once() {
+    // The shell must have started before the first renewal, also on a busy machine.
+    let fake = Fake::start([granted(7, 6000), problem(409, "lock-not-held", &json!({}))]).await;
+    let mut started = Started::new(&fake.address, &["lock", "l", "--ttl", "6s", "--", "sh", "-c", STUBBORN]);
+    let child = started.line().await;
+    assert_eq!(timeout(TIMEOUT, started.lines.next_line()).await.unwrap().unwrap(), None, "it gets no SIGTERM");
+    let (exit, stderr) = started.exit().await;
+    assert!(exit == Some(1) && stderr.contains("the lock `l` was lost"), "{stderr}");
+    is_gone(&child).await;
+}
+
+/// Ignores SIGTERM, and prints the id of a child that has left its process group and lost its parent.
+const STUBBORN: &str = r#"trap 'echo term' TERM; (setsid sh -c 'trap "" TERM; echo $$; exec sleep 1000' &)
+    while :; do sleep 0.05; done"#;
+
+#[tokio::test]
+async fn no_process_outlives_the_lease_after_a_cut_a_kill_or_a_pause() {
+    const LEASE: Duration = Duration::from_secs(6);
+    let case = async |signal: Option<Signal>| {
+        let fake = Fake::start([granted(7, 1000)].into_iter().chain(vec![Turn::Hang; 100])).await;
+        let arguments = ["lock", "l", "--ttl", "4s", "--grace", "2s", "--", "sh", "-c", STUBBORN];
         let mut started = Started::new(&fake.address, &arguments);
+        let (child, began) = (started.line().await, Instant::now());
+        signal.inspect(|signal| started.signal(*signal));
+        assert_eq!(started.line().await, "term", "{signal:?}");
+        is_gone(&child).await;
+        assert!(began.elapsed() < LEASE + Duration::from_secs(1), "{signal:?}: {:?}", began.elapsed());
+        if signal == Some(Signal::STOP) {
+            started.signal(Signal::CONT);
+        }
+        assert_eq!(started.exit().await.0, (signal != Some(Signal::KILL)).then_some(1));
+    };
+    tokio::join!(case(None), case(Some(Signal::KILL)), case(Some(Signal::STOP)));
+}
+
+#[tokio::test]
+async fn the_processes_end_if_the_supervisor_is_killed_or_the_command_leaves_them() {
+    for end in ["kill -KILL $PPID; sleep 1000", "exit 0"] {
+        let fake = Fake::start([granted(7, 60_000), answer(204)]).await;
+        let script = format!("setsid sleep 1000 & echo $!; {end}");
+        let mut started = Started::new(&fake.address, &["lock", "l", "--ttl", "60s", "--", "sh", "-c", &script]);
         let child = started.line().await;
-        let (exit, stderr) = started.exit().await;
-        assert_eq!(exit, Some(1), "{stderr}");
-        assert!(stderr.contains("the lock `l` was lost"), "{stderr}");
+        started.exit().await;
         is_gone(&child).await;
     }
+}
+
+#[tokio::test]
+async fn writes_inside_the_command_are_fenced_unless_they_opt_out() {
+    let stale = || problem(409, "stale-token", &json!({}));
+    let fake = Fake::start([granted(7, 60_000), stale(), stale(), stale(), stale(), stale(), answer(204)]).await;
+    let writes = ["put k v", "delete k", "touch k --ttl 1s", "txn --delete k", "put k v --no-fence"];
+    let script = writes.map(|write| format!("\"$0\" {write}")).join("; ");
+    run(&fake.address, &["lock", "l", "--ttl", "60s", "--", "sh", "-c", &script, env!("CARGO_BIN_EXE_annulus")]).await;
+    let is_fenced = |at: usize| fake.seen()[at].headers.iter().any(|it| *it == ("annulus-fence".into(), "l=7".into()));
+    assert_eq!([1, 2, 3, 4, 5].map(is_fenced), [true, true, true, true, false]);
 }
 
 #[tokio::test]
@@ -240,9 +287,9 @@ async fn a_command_ends_with_the_process_that_holds_its_lock() {
 #[tokio::test]
 async fn elect_rejoins_after_losing_the_lock_and_resigns_on_exit() {
     let lost = problem(409, "lock-not-held", &json!({}));
-    let fake = Fake::start([granted(7, 600), lost, granted(9, 60_000), answer(204)]).await;
+    let fake = Fake::start([granted(7, 3000), lost, granted(9, 60_000), answer(204)]).await;
     let script = r#"echo "$ANNULUS_TOKEN"; [ "$ANNULUS_TOKEN" = 9 ] && exit 5; exec sleep 1000"#;
-    let arguments = ["elect", "l", "--ttl", "600ms", "--", "sh", "-c", script];
+    let arguments = ["elect", "l", "--ttl", "3s", "--", "sh", "-c", script];
     let (exit, stdout, stderr) = timeout(TIMEOUT, run(&fake.address, &arguments)).await.unwrap();
     assert_eq!((exit, stdout.as_str()), (5, "7\n9\n"), "{stderr}");
     assert!(
@@ -255,8 +302,8 @@ async fn elect_rejoins_after_losing_the_lock_and_resigns_on_exit() {
 #[tokio::test]
 async fn elect_exits_with_the_code_for_a_lost_lock() {
     let fake = Fake::start([granted(7, 3000), problem(409, "lock-not-held", &json!({}))]).await;
-    // The command asks `elect` to stop, and keeps running until the lock is lost.
-    let script = "trap '' TERM; kill $PPID; exec sleep 1000";
+    // The command asks `elect`, the parent of its supervisor, to stop. It keeps running until the lock is lost.
+    let script = "trap '' TERM; kill $(ps -o ppid= -p $PPID); exec sleep 1000";
     let arguments =
         ["elect", "l", "--ttl", "3s", "--grace", "500ms", "--lost-exit-code", "76", "--", "sh", "-c", script];
     let (exit, _, stderr) = timeout(TIMEOUT, run(&fake.address, &arguments)).await.unwrap();

@@ -156,7 +156,8 @@ impl From<Error> for Failure {
             Error::LockHeld(_) => Self::Conflict(error.to_string()),
             Error::LockNotHeld(_) => Self::LockLost(error.to_string()),
             Error::StaleToken(_) => Self::LockLost(format!(
-                "{error}\n  A newer holder may have written. Stop the protected work, acquire the lock again, and read your data again."
+                "{error}\n  A newer holder may have written. Stop the protected work, acquire the lock again, and read your data again.\n  \
+                 Under `annulus lock`, a write that the lock does not protect needs --no-fence."
             )),
             Error::OutcomeUnknown { .. } => Self::OutcomeUnknown(format!(
                 "{error}\n  Read the key to check whether the write was applied. `annulus put --help` explains how to retry a \

@@ -57,13 +57,16 @@ enum Command<T: Args> {
         #[command(flatten)]
         common: Common<T>,
     },
-    /// Delete a keyspace with all its keys and leases
+    /// Delete a keyspace with all its keys and leases, and all rights on it
     Delete {
         /// Name of the keyspace
         name: Name,
         /// Do not ask for a confirmation
         #[arg(long)]
         yes: bool,
+        /// Keep the access rules of the keyspace, so that its subjects can use the next keyspace with this name
+        #[arg(long)]
+        keep_rules: bool,
         #[command(flatten)]
         common: Common<T>,
     },
@@ -114,6 +117,12 @@ pub struct Import {
     /// Replace a keyspace that has keys or leases. It serves until the import is complete
     #[arg(long)]
     pub replace: bool,
+    /// Succeed if the source has no keys
+    #[arg(long, conflicts_with = "replace")]
+    pub allow_empty: bool,
+    /// Succeed if clients still write to the source, as in a trial. The keyspace then lacks their later changes
+    #[arg(long, conflicts_with = "from_snapshot")]
+    pub allow_changes: bool,
     /// Limit on the size of the keys and leases [default: the quota of the keyspace, or 2GiB]
     #[arg(long, value_parser = input::size, value_name = "SIZE")]
     pub quota: Option<u64>,
@@ -157,7 +166,7 @@ pub enum Action {
     Get,
     Create(Settings),
     Change(Settings),
-    Delete,
+    Delete { keeps_rules: bool },
 }
 
 /// The admin ports of a store.
@@ -187,11 +196,11 @@ impl<T: Args> Keyspaces<T> {
             Some(Command::Import { import: arguments, .. }) => return import(arguments, format, store).await,
             Some(Command::Create(new)) => (&new.name, Action::Create(new.settings()), "created"),
             Some(Command::Change(new)) => (&new.name, Action::Change(new.settings()), "changed"),
-            Some(Command::Delete { name, yes, .. }) => {
+            Some(Command::Delete { name, yes, keep_rules, .. }) => {
                 if !yes {
                     confirm(&store.send(name.as_str(), Action::Get).await?)?;
                 }
-                (name, Action::Delete, "deleted")
+                (name, Action::Delete { keeps_rules: *keep_rules }, "deleted")
             }
         };
         let keyspace = store.send(name.as_str(), action).await?;

@@ -146,7 +146,7 @@ fn wanted(document: Document) -> Result<DesiredStore, FieldError> {
     let defaults = || serde_json::from_value(json!({})).expect("every field of a spec has a default");
     let mut spec: StorageClusterSpec = document.spec.unwrap_or_else(defaults);
     // Not reported as unused: this field has its own message, which depends on `--tls`.
-    let clients = std::mem::take(&mut spec.security.clients).into();
+    let clients = spec.security.clients.take().unwrap_or_default().into();
     let members = u16::try_from(spec.replicas).ok().filter(|members| (1..=MAX_MEMBERS).contains(members));
     let members = members.ok_or_else(|| -> FieldError {
         (&["spec", "replicas"], format!("{} must be from 1 to {MAX_MEMBERS} on one machine", spec.replicas))

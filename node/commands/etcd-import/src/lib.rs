@@ -98,8 +98,8 @@ async fn import_file(arguments: &Import, format: Format, target: &impl Target, p
     let progress = Progress::new();
     // First, so that a damaged file changes nothing in the store.
     let (mut snapshot, needs) = snapshot::open(path, &progress).await?;
-    if arguments.replace && snapshot.key_count() == 0 {
-        return Err(empty_source("--from-snapshot"));
+    if !arguments.allow_empty && snapshot.key_count() == 0 {
+        return Err(empty_source(arguments, "--from-snapshot"));
     }
     let settings = load::settings(target, arguments, None).await?;
     match needs.options(settings) {
@@ -130,8 +130,8 @@ async fn import(
     let (began, progress) = (Instant::now(), Progress::new());
     // First, so that a wrong address or password changes nothing in the store.
     let source = Source::connect(arguments, &progress).await?;
-    if arguments.replace && source.is_empty().await? {
-        return Err(empty_source("--from"));
+    if !arguments.allow_empty && source.is_empty().await? {
+        return Err(empty_source(arguments, "--from"));
     }
     let settings = load::settings(target, arguments, None).await?;
     if let Some(options) = source.needs().await.options(settings) {
@@ -152,16 +152,22 @@ async fn import(
     let latest = source.revision_once().await;
     drop(source);
     drop(progress);
-    if latest.is_some_and(|latest| latest.unsigned_abs() > copied.source_revision)
-        || (has_seen_put && !arguments.follow)
-    {
-        eprintln!(
-            "annulus: warning: the source is still changing, and the keyspace lacks its changes after revision {}. Stop its \
-             clients, and repeat the import with --replace",
-            copied.source_revision
-        );
+    print(arguments, format, &copied, latest, &rules)?;
+    let is_changing = latest.is_some_and(|latest| latest.unsigned_abs() > copied.source_revision)
+        || (has_seen_put && !arguments.follow);
+    if !is_changing {
+        return Ok(());
     }
-    print(arguments, format, &copied, latest, &rules)
+    let lack = format!(
+        "the source is still changing, and the keyspace lacks its changes after revision {}. Stop its clients, and repeat the \
+         import with --replace",
+        copied.source_revision
+    );
+    if !arguments.allow_changes {
+        return Err(Failure::Refused(format!("{lack}. For a trial, add --allow-changes.")));
+    }
+    eprintln!("annulus: warning: {lack}");
+    Ok(())
 }
 
 /// Prints the roles of the source before the copy, so that the user can apply them before the switch.
@@ -178,10 +184,13 @@ fn show_rules(arguments: &Import, progress: &Progress, found: Result<(Vec<User>,
     rules
 }
 
-fn empty_source(option: &str) -> Failure {
-    Failure::Refused(format!(
-        "the source has no keys, so --replace would only delete those of the keyspace. Check {option}. Nothing was changed."
-    ))
+fn empty_source(arguments: &Import, option: &str) -> Failure {
+    let effect = if arguments.replace {
+        "so --replace would only delete those of the keyspace"
+    } else {
+        "and keys of etcd's API v2 can't be imported. For an empty keyspace, add --allow-empty"
+    };
+    Failure::Refused(format!("the source has no keys, {effect}. Check {option}. Nothing was changed."))
 }
 
 fn with_continuation(failure: Failure) -> Failure {

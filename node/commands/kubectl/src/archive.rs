@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use annulus_command::exit::Failure;
@@ -55,7 +56,9 @@ impl Entry {
 impl Archive {
     /// Creates the file. Fails if it exists.
     pub(crate) fn create(path: &Path, folder: String, now: Timestamp) -> Result<Self, Failure> {
-        let file = File::create_new(path).map_err(|error| match error.kind() {
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path).map_err(|error| match error
+            .kind()
+        {
             io::ErrorKind::AlreadyExists => {
                 Failure::Usage(format!("`{}` already exists; choose another file with --to", path.display()))
             }

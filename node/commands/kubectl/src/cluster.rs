@@ -60,7 +60,7 @@ impl Cluster {
         let spec = &object.data["spec"];
         let number = |field: &str, default| spec[field].as_i64().unwrap_or(default);
         let last_checked = object.data["status"]["lastChecked"].as_str().and_then(|time| time.parse().ok());
-        let for_sidecars = inject::relevant_spec(spec).ok();
+        let for_sidecars = inject::relevant_spec(&object.data).ok();
         let disks = reported_disks(&object.data["status"]);
         let missing_sidecars = object.data["status"]["sidecars"]["missing"].as_i64().unwrap_or_default();
         let status = match &object.data["status"] {

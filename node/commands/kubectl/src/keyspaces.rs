@@ -101,9 +101,10 @@ impl Store for Pod<'_> {
             Action::Get => (Method::GET, String::new()),
             Action::Create(settings) => (Method::POST, json!(settings).to_string()),
             Action::Change(settings) => (Method::PATCH, json!(settings).to_string()),
-            Action::Delete => (Method::DELETE, String::new()),
+            Action::Delete { .. } => (Method::DELETE, String::new()),
         };
-        self.request(method, &Route::AdminKeyspace.path_with(name), body).await
+        let query = if matches!(action, Action::Delete { keeps_rules: true }) { "?keep_rules=true" } else { "" };
+        self.request(method, &(Route::AdminKeyspace.path_with(name) + query), body).await
     }
 }
 

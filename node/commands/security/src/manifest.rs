@@ -19,7 +19,12 @@ pub fn objects<'t>(documents: &'t Documents<'_>) -> Result<Vec<Value<'t>>, Mista
 
 /// Whether an object has the fields of an access rule.
 pub(crate) fn is_like_rule(object: Value<'_>) -> bool {
-    object.field("spec").is_some_and(|spec| spec.field("subjects").is_some() && spec.field("allow").is_some())
+    object.field("spec").is_some_and(is_spec)
+}
+
+/// Whether an object has the fields of the `spec` of an access rule.
+pub(crate) fn is_spec(spec: Value<'_>) -> bool {
+    spec.field("subjects").is_some() && spec.field("allow").is_some()
 }
 
 fn misspelled_kind(object: Value<'_>) -> Option<Mistake> {

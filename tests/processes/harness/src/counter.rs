@@ -84,7 +84,7 @@ impl Counter {
 
     async fn acquire(&self, http: &Http) -> Option<u64> {
         let request =
-            json!({"ttl_ms": u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX), "wait_ms": WAIT_MS}).to_string();
+            json!({"ttl_ms": u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX), "wait_ms": WAIT_MS, "reentrant": true}).to_string();
         let path = format!("/v1/locks/{}", self.name);
         let response = self.try_send(http, Method::POST, &path, &[], &request).await?;
         if response.status != 200 {

@@ -72,11 +72,12 @@ async fn deleting_a_keyspace_cancels_its_watches_as_compacted() {
     let store = open_store(1).await;
     let mut watch = Watches::open(&store, 0, all_keys(0)).await;
     shell(&store, 0).run("keyspaces delete default --yes", 0);
-    assert_eq!(put(&etcd(&store, 0), "in the new keyspace", "").await, 2);
+    let revision = put(&etcd(&store, 0), "in the new keyspace", "").await;
+    assert!(revision > 2, "the revisions of a name never repeat");
     let response = watch.next().await.unwrap();
     assert!(response.canceled && response.compact_revision > 0 && response.events.is_empty(), "{response:?}");
     assert_rejected(watch.next().await, "14 the keyspace was deleted or restored");
-    Watches::open(&store, 0, all_keys(1)).await.expect_revisions(2, 2).await;
+    Watches::open(&store, 0, all_keys(revision)).await.expect_revisions(revision, revision).await;
 }
 
 #[tokio::test]

@@ -135,11 +135,11 @@ async fn certificates_and_passwords_select_the_keyspace_until_they_are_revoked()
 }
 
 #[tokio::test]
-async fn an_open_store_serves_default_only_to_callers_without_a_rule() {
+async fn an_open_store_serves_default_only_to_callers_without_credentials() {
     let (dev, [alice, bob, carol]) = tenants().await;
     dev.shell().run("security set --clients Open", 0);
     assert_eq!(anonymous(&dev).put("owner", "all").await, Ok(2));
-    assert_eq!(client(&dev, dev.credentials()).get("owner").await.unwrap(), "all");
+    assert_rejected(client(&dev, dev.credentials()).put("owner", "admin").await, DENIED);
     assert_eq!(alice.get("owner").await.unwrap(), "alice");
     assert_rejected(carol.put("owner", "carol").await, DENIED);
     dev.shell().run("access token revoke bob", 0);

@@ -56,7 +56,7 @@ async fn a_sidecar_serves_only_the_keyspace_that_it_names_and_may_use() {
     sidecar.pause();
     let killed = dev.kill(0);
     dev.until_restarted(0, killed).await;
-    dev.shell().run("keyspaces delete shop --yes", 0);
+    dev.shell().run("keyspaces delete shop --yes --keep-rules", 0);
     dev.shell().run("keyspaces create shop", 0);
     sidecar.resume();
     let end = loop {

@@ -124,7 +124,7 @@ async fn check_ledger(dev: &Dev, last: Count) {
     let entry = async |number: u64| {
         let path = format!("/v1/kv/{NAME}/ledger/{number:08}");
         let response = Http::default().get(&dev.address(0), &path).await.expect("a response");
-        (response.status == 200).then(|| response.text().parse().expect("a token"))
+        (response.status == 200).then(|| response.text().parse::<u64>().expect("a token"))
     };
     let (mut before, mut holes) = (0, 0);
     for number in 1..=last.n {

@@ -63,7 +63,7 @@ async fn locks_need_only_the_right_to_hold_them() {
         (kept.json()["locks"][0]["state"] == "held").then_some(())
     })
     .await;
-    assert_eq!(acquire(&sidecar, r#"{"ttl_ms":30000}"#).await.json()["token"], token);
+    assert_eq!(acquire(&sidecar, r#"{"ttl_ms":30000,"reentrant":true}"#).await.json()["token"], token);
     assert_eq!(send(&sidecar, Method::PUT, "/v1/kv/app/1", &[("annulus-lock", "app-a")], "").await.status, 201);
     sidecar.terminate();
     sidecar.until_exited().await;

@@ -17,7 +17,7 @@ struct Application<'a> {
 
 impl Application<'_> {
     async fn lock(&self, name: &str, ttl_ms: u64) -> u64 {
-        let body = json!({"ttl_ms": ttl_ms}).to_string();
+        let body = json!({"ttl_ms": ttl_ms, "reentrant": true}).to_string();
         let response = self.request(Method::POST, &format!("/v1/locks/{name}"), &[], body).await;
         assert_eq!(response.status, 200, "{}", response.text());
         response.json()["token"].as_u64().expect("a token")
@@ -252,7 +252,11 @@ async fn acquiring_again_returns_the_token_only_to_the_same_owner() {
         (held["owner"].clone(), held["ttl_ms"].clone())
     };
     assert_eq!((owner, ttl_ms), (json!("pod-1"), json!(30_000)), "the latest lease applies");
-    for lock_request in [json!({"ttl_ms": 1000, "owner": "pod-1/worker"}), json!({"ttl_ms": 1000, "mode": "shared"})] {
+    for lock_request in [
+        json!({"ttl_ms": 1000}),
+        json!({"ttl_ms": 1000, "owner": "pod-1/worker"}),
+        json!({"ttl_ms": 1000, "mode": "shared"}),
+    ] {
         let conflict = application.request(Method::POST, "/v1/locks/a", &[], lock_request.to_string()).await;
         assert_eq!((conflict.status, problem(&conflict).as_str()), (423, "lock-held"), "{lock_request}");
     }

@@ -154,7 +154,8 @@ impl Writer {
 
 /// Acquires a lock for the pod, and returns its token.
 async fn hold(sidecar: &Sidecar, name: &str) -> u64 {
-    let (path, body) = (format!("/v1/locks/{name}"), json!({"ttl_ms": LOCK_TTL.as_millis()}).to_string());
+    let (path, body) =
+        (format!("/v1/locks/{name}"), json!({"ttl_ms": LOCK_TTL.as_millis(), "reentrant": true}).to_string());
     let response = Http::default().send(Method::POST, &sidecar.address(), &path, &[], body).await.unwrap();
     response.json()["token"].as_u64().unwrap_or_else(|| panic!("{}", response.text()))
 }

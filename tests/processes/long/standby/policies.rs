@@ -7,7 +7,8 @@ use annulus_harness::{Dev, until};
 use super::scene::{Archive, FOLDER, stale_content};
 use crate::backups::scene::{WAIT_LIMIT, client, content};
 
-const REMEDY: &str = "run `annulus security set --clients Authenticated` here, or set spec.security.clients";
+const REMEDY: &str =
+    "run `annulus security set --clients Authenticated` here. On Kubernetes, set spec.security.clients";
 
 async fn store_with_tls() -> Dev {
     let mut dev = Dev::new().await;

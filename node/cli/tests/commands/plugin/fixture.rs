@@ -115,7 +115,7 @@ pub fn status(name: &str) -> Value {
     });
     json!({
         "observedGeneration": 1, "phase": "Running", "replicas": 4, "readyReplicas": 4, "ring": "Balanced",
-        "mapEpoch": 41, "members": members,
+        "clusterId": "07070707-0707-0707-0707-070707070707", "mapEpoch": 41, "members": members,
         "conditions": [{"type": "Available", "status": "True", "reason": "R", "message": "as it is",
                         "lastTransitionTime": "2026-01-02T03:04:05Z"}],
     })

@@ -34,6 +34,7 @@ async fn start(
 async fn a_store_that_does_not_exist_yet_is_not_called_open() {
     let cluster =
         secured(json!({"clients": "Open", "tlsMembers": "Off", "waitsFor": "NotMade", "message": "no members"}));
+    change_demo(&cluster, &json!({"status": {"clusterId": null}}));
     let (_, shown, _) = start(&cluster, &[], |_| None).await.run(&["status", "demo"]).await;
     assert!(shown.contains("security: unknown") && !shown.contains("Open") && !shown.contains("warning"), "{shown}");
 }

@@ -1,6 +1,7 @@
 //! Reads StorageAccess documents as rules. Outside Kubernetes, only `spec.subjects` and `spec.allow` are required.
 //!
-//! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace.
+//! The name of a rule is `NAME`, or `NAMESPACE/NAME` if its document has a namespace. A file can also be the output of
+//! `annulus access list -o json`, which has the `spec` of each rule under its name.
 
 use annulus_access::{ALL_CERTIFICATES, ALL_KEYSPACES, Can, Grant, KeyspaceRule, PrefixRule, Rule};
 use annulus_crds_plain::limits::Limits;
@@ -10,7 +11,7 @@ use annulus_files::yaml::{Documents, Value};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::manifest::{is_like_rule, kind, objects};
+use crate::manifest::{is_like_rule, is_spec, kind, objects};
 use crate::rules::{Parts, Rules};
 
 const KIND: &str = "StorageAccess";
@@ -23,7 +24,8 @@ struct Document {
     _kind: Option<IgnoredAny>,
     #[serde(default)]
     metadata: Metadata,
-    spec: Spec,
+    #[serde(rename = "spec")]
+    _spec: Spec,
     #[serde(rename = "status")]
     _status: Option<IgnoredAny>,
 }
@@ -52,6 +54,10 @@ struct Allowed {
     locks: Option<String>,
     keyspace: Option<String>,
     can: Vec<Can>,
+    /// For a keyspace, in place of those of the rule.
+    subjects: Option<Vec<Subject>>,
+    #[serde(default)]
+    on_request: Vec<Subject>,
 }
 
 /// Parses a file that must contain at least one rule. A document without a kind is read as a StorageAccess.
@@ -61,6 +67,13 @@ pub(super) fn of_file(
     cluster: Option<&str>,
 ) -> Result<Rules, Mistake> {
     let mut found = objects(documents)?;
+    if let [list] = found[..]
+        && let Some(specs) = list.fields().map(Vec::from_iter)
+        && specs.iter().any(|(name, spec)| (*name != "spec" || specs.len() > 1) && is_spec(*spec))
+        && specs.iter().all(|(_, spec)| is_spec(*spec))
+    {
+        return specs.into_iter().map(|(name, spec)| Ok((name.to_owned(), parts(spec, spec, "default")?))).collect();
+    }
     found.retain(|object| kind(*object).is_none_or(|kind| kind == KIND));
     found.retain(|object| cluster.is_none_or(|cluster| is_for(*object, cluster)));
     if found.is_empty() {
@@ -109,7 +122,7 @@ fn names(object: Value<'_>) -> impl Iterator<Item = Value<'_>> {
 fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, Mistake> {
     let mut rules = Rules::new();
     for object in objects {
-        let Document { api_version, metadata, spec, .. } = object.read()?;
+        let Document { api_version, metadata, .. } = object.read()?;
         if let Some(other) = api_version.filter(|version| !version.starts_with("annulus.dev/")) {
             return Err(object.mistake(format!("apiVersion: `{other}` is not annulus.dev/v1alpha1")));
         }
@@ -118,7 +131,7 @@ fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, M
         let name = name.ok_or_else(|| object.mistake("the rule has no name; add metadata.name, or use --name"))?;
         let namespace = metadata.namespace.as_deref();
         let name = namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
-        let rule = parts(object, spec, namespace.unwrap_or("default"))?;
+        let rule = parts(object, object.field("spec").unwrap_or(object), namespace.unwrap_or("default"))?;
         if rules.insert(name.clone(), rule).is_some() {
             return Err(object.mistake(format!("two rules have the name `{name}`; give each its own metadata.name")));
         }
@@ -126,12 +139,17 @@ fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, M
     Ok(rules)
 }
 
-fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistake> {
-    let subjects: Vec<_> = spec.subjects.iter().map(|subject| subject.resolve(namespace)).collect();
+fn parts(object: Value<'_>, written: Value<'_>, namespace: &str) -> Result<Parts, Mistake> {
+    let spec: Spec = written.read()?;
+    let resolve = |subjects: &[Subject]| Vec::from_iter(subjects.iter().map(|subject| subject.resolve(namespace)));
+    let subjects = resolve(&spec.subjects);
     let (mut parts, mut allow) = (Parts::default(), Vec::new());
     let is_for_certificates = subjects.iter().any(|subject| subject.user.as_deref() == Some(ALL_CERTIFICATES));
-    for (index, Allowed { keys, locks, keyspace, can }) in spec.allow.into_iter().enumerate() {
-        let place = || object.field("spec")?.field("allow")?.items()?.nth(index);
+    for (index, item) in spec.allow.into_iter().enumerate() {
+        let Allowed { keys, locks, keyspace, can, subjects: own, on_request } = item;
+        let is_of_keyspace = own.is_some() || !on_request.is_empty();
+        let subjects = own.as_deref().map_or_else(|| subjects.clone(), resolve);
+        let place = || written.field("allow")?.items()?.nth(index);
         let mistake = |reason: &str| place().unwrap_or(object).mistake(format!("spec: allow[{index}]: {reason}"));
         match keyspace {
             Some(_) if locks.is_some() => {
@@ -150,7 +168,7 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
             Some(name)
                 if name == ALL_KEYSPACES || keys.is_some() || is_for_certificates || parts.keyspace.is_some() =>
             {
-                let rule = parts.prefixes.get_or_insert_with(|| PrefixRule::new(subjects.clone(), &name, Vec::new()));
+                let rule = parts.prefixes.get_or_insert_with(|| PrefixRule::new(subjects, &name, Vec::new()));
                 if rule.keyspace != name {
                     return Err(mistake(
                         "one rule can't have both \"*\" and prefixes of one keyspace; write two rules",
@@ -160,10 +178,12 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
                 rule.validate().map_err(|reason| mistake(&reason))?;
             }
             Some(name) => {
-                let rule = KeyspaceRule::new(subjects.clone(), name, &can);
+                let mut rule = KeyspaceRule::new(subjects, name, &can);
+                rule.on_request = resolve(&on_request);
                 rule.validate().map_err(|reason| place().unwrap_or(object).mistake(format!("spec: {reason}")))?;
                 parts.keyspace = Some(rule);
             }
+            None if is_of_keyspace => return Err(mistake("`subjects` and `on_request` need `keyspace`")),
             None => {
                 let grant = Grant { keys, locks, can };
                 grant.validate().map_err(|reason| mistake(&reason))?;
@@ -171,13 +191,14 @@ fn parts(object: Value<'_>, spec: Spec, namespace: &str) -> Result<Parts, Mistak
             }
         }
     }
-    if !allow.is_empty() || (parts.keyspace.is_none() && parts.prefixes.is_none()) {
+    let limits = spec.limits.filter(|limits| *limits != Limits::default());
+    if !allow.is_empty() || (parts.keyspace.is_none() && parts.prefixes.is_none() && limits.is_none()) {
         let rule = Rule { subjects: subjects.clone(), allow };
         rule.validate().map_err(|reason| object.mistake(format!("spec: {reason}")))?;
         parts.grants = Some(rule);
     }
-    if let Some(limits) = spec.limits.filter(|limits| *limits != Limits::default()) {
-        let place = object.field("spec").and_then(|spec| spec.field("limits")).unwrap_or(object);
+    if let Some(limits) = limits {
+        let place = written.field("limits").unwrap_or(object);
         let rule = limits.rule(&subjects).and_then(|rule| rule.validate().map(|()| rule));
         parts.limits = Some(rule.map_err(|reason| place.mistake(format!("spec.limits: {reason}")))?);
     }
