@@ -35,8 +35,9 @@ spec:
           trap 'exit 0' TERM
           url=$ANNULUS_ENDPOINT/v1
           # Waits for the lock. The sidecar then renews it, and releases it when the pod exits.
+          # With `reentrant`, a restarted container gets the lock that its pod still holds.
           lead() {
-            curl -sf -d '{"ttl_ms": 5000, "wait_ms": 30000}' "$url/locks/counter"
+            curl -sf -d '{"ttl_ms": 5000, "wait_ms": 30000, "reentrant": true}' "$url/locks/counter"
           }
           # If the lock has been lost, the store rejects the write with 409, even if the request was delayed.
           count() {

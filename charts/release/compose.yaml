@@ -63,7 +63,7 @@ services:
   # service_completed_successfully.
   init:
     <<: *container
-    command: [init, node-1, node-2, node-3]
+    command: [init, node-1, node-2, node-3, --open]
     depends_on: [node-1, node-2, node-3]
 
 volumes:

@@ -60,8 +60,11 @@ pub const DEFAULT_MEMORY: &str = "16Mi";
 pub const DEFAULT_MEMORY_LIMIT: &str = "64Mi";
 
 /// Parses only the fields that affect injection, so that an unknown field of a newer release does not break it.
-pub fn relevant_spec(spec: &Value) -> serde_json::Result<StorageClusterSpec> {
-    let mut known = serde_json::json!({});
+pub fn relevant_spec(resource: &Value) -> serde_json::Result<StorageClusterSpec> {
+    let (spec, status) = (&resource["spec"], &resource["status"]);
+    let recorded = serde_json::from_value(status["security"]["clients"].clone())?;
+    let clients = crate::security::Clients::when_unset(status["clusterId"].is_string(), recorded);
+    let mut known = serde_json::json!({"security": {"clients": clients}});
     for (section, field) in [("security", "clients"), ("tls", "clients"), ("access", "namespaces")] {
         if let Some(value) = spec[section].get(field) {
             known[section][field] = value.clone();

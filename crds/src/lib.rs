@@ -34,6 +34,7 @@ pub mod storage_backup_schedule;
 pub mod storage_cluster;
 #[cfg(feature = "kubernetes")]
 pub mod storage_keyspace;
+pub mod topology;
 
 #[cfg(feature = "kubernetes")]
 pub use manifests::{chart_templates, manifests};
@@ -122,6 +123,12 @@ pub mod annotations {
     pub const DISK_BYTES_BEFORE: &str = "annulus.dev/disk-bytes-before";
     /// On a volume: its store was created with default requests for CPU and memory.
     pub const DEFAULT_REQUESTS: &str = "annulus.dev/default-requests";
+    /// On a volume: the number of recoveries of its store in which its member has remained. Absent for none.
+    pub const RECOVERIES: &str = "annulus.dev/recoveries";
+    /// On a volume: it has data with lost writes that its member has set aside.
+    pub const LOST_WRITES: &str = "annulus.dev/lost-writes";
+    /// On a StorageCluster: the UIDs of namespaces that were created again and may use the data of their predecessors, separated by commas.
+    pub const CONFIRM_NAMESPACES: &str = "annulus.dev/confirm-namespaces";
     /// On a volume: the zone that its member was created for. Its pods run only there.
     pub const ZONE: &str = "annulus.dev/zone";
     /// On the operator's Lease: the highest generation of any holder so far. It never decreases.

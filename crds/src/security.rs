@@ -70,8 +70,11 @@ pub struct Security {
     /// - Open: any client that can reach the store can read and change all keys and locks.
     /// - Authenticated: a client needs an identity, and a StorageAccess that allows its request.
     ///
-    /// Default: Open.
-    pub clients: Clients,
+    /// If it is not set, an existing store stays as it is. A new one is Authenticated, and all ServiceAccounts of its namespace can
+    /// use all keys and locks until the first StorageAccess is created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Clients")]
+    pub clients: Option<Clients>,
     /// If true, members log rejected requests and admin actions to standard output as JSON lines. Changing it restarts
     /// the members one at a time. Default: false.
     pub audit: bool,
@@ -93,6 +96,13 @@ pub enum Clients {
     Open,
     /// Access rules apply.
     Authenticated,
+}
+
+impl Clients {
+    /// Returns the value for a StorageCluster that does not set `spec.security.clients`. `recorded` is the one in its status.
+    pub fn when_unset(has_store: bool, recorded: Option<Self>) -> Self {
+        if has_store { recorded.unwrap_or(Self::Open) } else { Self::Authenticated }
+    }
 }
 
 /// The token of a user.
@@ -119,7 +129,7 @@ pub struct Tls {
     /// - Required: only HTTPS.
     ///
     /// With Optional or Required, new sidecars use HTTPS and send a token. If the field is not set, the port accepts
-    /// both protocols, and sidecars use HTTPS only if security.clients is Authenticated.
+    /// both protocols, and sidecars use HTTPS only if clients must authenticate.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "TlsClients")]
     pub clients: Option<TlsClients>,
@@ -214,7 +224,7 @@ pub struct IssuerRef {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Access {
     /// Namespaces whose pods, StorageAccess and StorageKeyspace resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the
-    /// CA bundle. Example: ["team-a"].
+    /// CA bundle. A namespace that is created again needs a confirmation: see status.security.unconfirmedNamespaces. Example: ["team-a"].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 128), inner(length(max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")))]
     pub namespaces: Vec<String>,
@@ -299,6 +309,13 @@ pub struct SecurityStatus {
     /// Current step of a CA rotation: DistributingCA or ReplacingCertificates. Absent if no rotation is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_rotation: Option<String>,
+    /// UID of each namespace that spec.access.namespaces has admitted.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub namespace_uids: BTreeMap<String, String>,
+    /// Listed namespaces that were deleted, or now have another UID. They have no access until the annotation
+    /// annulus.dev/confirm-namespaces has their new UID.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed_namespaces: Vec<String>,
     /// Reason why a part of spec.security, spec.tls or spec.access is not in effect. Absent if all are in effect. See
     /// docs/troubleshooting.md#securityready
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -21,6 +21,7 @@ use crate::integrity::IntegrityStatus;
 use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
 use crate::security::{Access, Clients, Security, SecurityStatus, Tls, TlsClients};
 use crate::standby::{HandOver, HandOverStatus, RoleStatus, Standby, StandbyStatus};
+use crate::topology::Topology;
 use crate::{quantity, schema};
 
 /// Maximum number of members of a store.
@@ -67,7 +68,7 @@ pub const MAX_REPLICAS: i32 = 1000;
 #[cfg_attr(feature = "kubernetes", x_kube(
     validation = Rule::new("self.replicationFactor <= self.replicas")
         .message("replicas is below replicationFactor, but each replica of a key needs its own member: increase replicas or decrease replicationFactor"),
-    validation = Rule::new("!has(self.security) || self.security.clients == 'Open' || !has(self.tls) || (self.tls.members == 'Required' && (!has(self.tls.clients) || self.tls.clients != 'Off'))")
+    validation = Rule::new("!has(self.security) || !has(self.security.clients) || self.security.clients == 'Open' || !has(self.tls) || (self.tls.members == 'Required' && (!has(self.tls.clients) || self.tls.clients != 'Off'))")
         .message("security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off"),
     validation = Rule::new("!has(self.tls) || !has(self.tls.clients) || self.tls.clients != 'Required' || self.tls.members != 'Off'")
         .message("tls.clients Required needs certificates on all members: tls.members must not be Off"),
@@ -186,9 +187,10 @@ pub struct StorageClusterSpec {
 }
 
 impl StorageClusterSpec {
-    /// Whether new sidecars get https, the CA bundle and a token.
+    /// Whether new sidecars get https, the CA bundle and a token. [`crate::inject::relevant_spec`] fills in an unset `security.clients`.
     pub fn sidecars_use_tls(&self) -> bool {
-        self.security.clients == Clients::Authenticated || self.tls.clients.is_some_and(|tls| tls != TlsClients::Off)
+        self.security.clients == Some(Clients::Authenticated)
+            || self.tls.clients.is_some_and(|tls| tls != TlsClients::Off)
     }
 
     /// Whether pods and StorageAccess resources of `client_namespace` may refer to this store.
@@ -253,46 +255,6 @@ impl Default for Storage {
     fn default() -> Self {
         Self { size: ten_gibibytes(), storage_class_name: String::new(), auto_grow: None }
     }
-}
-
-/// Distribution of the members over nodes and zones.
-#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Topology {
-    /// Node label that contains the zone. The replicas of a key are placed in different zones, if there are enough
-    /// zones. Default: topology.kubernetes.io/zone. Example: topology.example/rack.
-    #[serde(default = "zone_key")]
-    #[schemars(length(min = 1, max = 253))]
-    pub zone_key: String,
-    /// Strictness of spreading members over nodes and zones.
-    ///
-    /// - Preferred: members share a node or a zone if no better node is available.
-    /// - Required: a member stays pending until it can have its own node and keep the zones balanced.
-    ///
-    /// Default: Preferred.
-    #[serde(default)]
-    pub spread: Spread,
-    /// If true, the operator moves members to zones that have too few, for example after a node drain. It replaces one
-    /// member at a time and copies its data. If false, uneven zones are only reported in the condition ZonesBalanced.
-    /// Default: false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub rebalance: bool,
-}
-
-impl Default for Topology {
-    fn default() -> Self {
-        Self { zone_key: zone_key(), spread: Spread::default(), rebalance: false }
-    }
-}
-
-/// Strictness of spreading members over nodes and zones.
-#[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Spread {
-    /// Members share a node or a zone if no better node is available.
-    #[default]
-    Preferred,
-    /// A member stays pending until it can have its own node and keep the zones balanced.
-    Required,
 }
 
 /// Extra metadata and scheduling settings for the member pods.
@@ -757,7 +719,7 @@ pub struct PlanStatus {
     /// - `DiskSpace`: the remaining members or the new volumes do not have enough disk space.
     /// - `DrainRefused`: too few members would remain.
     /// - `StoreRefuses`: the store rejected the step.
-    /// - `SecurityUnsupported`: the image can't enforce spec.security or spec.tls, so the store is not created.
+    /// - `SecurityUnsupported`: the image can't enforce spec.security or spec.tls, or TLS is off and spec.security.clients is not set, so the store is not created.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
     pub gate: String,
@@ -790,8 +752,4 @@ fn partitions() -> i32 {
 
 fn ten_gibibytes() -> String {
     "10Gi".to_owned()
-}
-
-fn zone_key() -> String {
-    "topology.kubernetes.io/zone".to_owned()
 }

@@ -209,7 +209,7 @@ spec:
                     maxProperties: 128
                     type: object
                   namespaces:
-                    description: 'Namespaces whose pods, StorageAccess and StorageKeyspace resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the CA bundle. Example: ["team-a"].'
+                    description: 'Namespaces whose pods, StorageAccess and StorageKeyspace resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the CA bundle. A namespace that is created again needs a confirmation: see status.security.unconfirmedNamespaces. Example: ["team-a"].'
                     items:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1002,14 +1002,13 @@ spec:
                         type: object
                     type: object
                   clients:
-                    default: Open
                     description: |-
                       Whether clients must authenticate. Changing it does not restart members.
 
                       - Open: any client that can reach the store can read and change all keys and locks.
                       - Authenticated: a client needs an identity, and a StorageAccess that allows its request.
 
-                      Default: Open.
+                      If it is not set, an existing store stays as it is. A new one is Authenticated, and all ServiceAccounts of its namespace can use all keys and locks until the first StorageAccess is created.
                     enum:
                     - Open
                     - Authenticated
@@ -1431,7 +1430,7 @@ spec:
                       - Optional: HTTP and HTTPS.
                       - Required: only HTTPS.
 
-                      With Optional or Required, new sidecars use HTTPS and send a token. If the field is not set, the port accepts both protocols, and sidecars use HTTPS only if security.clients is Authenticated.
+                      With Optional or Required, new sidecars use HTTPS and send a token. If the field is not set, the port accepts both protocols, and sidecars use HTTPS only if clients must authenticate.
                     enum:
                     - 'Off'
                     - Optional
@@ -1501,12 +1500,14 @@ spec:
                     description: |-
                       Strictness of spreading members over nodes and zones.
 
-                      - Preferred: members share a node or a zone if no better node is available.
+                      - Preferred: members share a node only if each usable node has one. They share a zone if no better node is available.
+                      - Optional: members also share a node if the others have too little free CPU or memory.
                       - Required: a member stays pending until it can have its own node and keep the zones balanced.
 
                       Default: Preferred.
                     enum:
                     - Preferred
+                    - Optional
                     - Required
                     type: string
                   zoneKey:
@@ -1568,7 +1569,7 @@ spec:
             - message: 'replicas is below replicationFactor, but each replica of a key needs its own member: increase replicas or decrease replicationFactor'
               rule: self.replicationFactor <= self.replicas
             - message: 'security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off'
-              rule: '!has(self.security) || self.security.clients == ''Open'' || !has(self.tls) || (self.tls.members == ''Required'' && (!has(self.tls.clients) || self.tls.clients != ''Off''))'
+              rule: '!has(self.security) || !has(self.security.clients) || self.security.clients == ''Open'' || !has(self.tls) || (self.tls.members == ''Required'' && (!has(self.tls.clients) || self.tls.clients != ''Off''))'
             - message: 'tls.clients Required needs certificates on all members: tls.members must not be Off'
               rule: '!has(self.tls) || !has(self.tls.clients) || self.tls.clients != ''Required'' || self.tls.members != ''Off'''
             - message: 'restore can''t be added to an existing store: create a new StorageCluster with it'
@@ -2006,7 +2007,7 @@ spec:
                       - 'DiskSpace': the remaining members or the new volumes do not have enough disk space.
                       - 'DrainRefused': too few members would remain.
                       - 'StoreRefuses': the store rejected the step.
-                      - 'SecurityUnsupported': the image can't enforce spec.security or spec.tls, so the store is not created.
+                      - 'SecurityUnsupported': the image can't enforce spec.security or spec.tls, or TLS is off and spec.security.clients is not set, so the store is not created.
 
                       For causes and remedies, see docs/troubleshooting.md
                     type: string
@@ -2161,6 +2162,11 @@ spec:
                   message:
                     description: Explanation of waitsFor, and what to do.
                     type: string
+                  namespaceUids:
+                    additionalProperties:
+                      type: string
+                    description: UID of each namespace that spec.access.namespaces has admitted.
+                    type: object
                   observedGeneration:
                     default: 0
                     description: Generation of the spec that this status describes.
@@ -2188,6 +2194,11 @@ spec:
                     - Connect
                     - Required
                     type: string
+                  unconfirmedNamespaces:
+                    description: Listed namespaces that were deleted, or now have another UID. They have no access until the annotation annulus.dev/confirm-namespaces has their new UID.
+                    items:
+                      type: string
+                    type: array
                   waitsFor:
                     description: Reason why a part of spec.security, spec.tls or spec.access is not in effect. Absent if all are in effect. See docs/troubleshooting.md#securityready
                     type: string

@@ -16,8 +16,7 @@ rules:
 # The public keys of ServiceAccount tokens.
 - nonResourceURLs: [/.well-known/openid-configuration, /openid/v1/jwks]
   verbs: [get]
-{{- if .Values.injection.enabled }}
-# A namespace label sets the injection default for the pods in the namespace.
+# The UID of a namespace shows that it was created again. A label sets the injection default for its pods.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get]
@@ -25,13 +24,12 @@ rules:
   resourceNames:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-{{- if eq .Values.injection.certificates.by "operator" }}
+{{- if and .Values.injection.enabled (eq .Values.injection.certificates.by "operator") }}
 # The certificate authority of the webhook.
 - apiGroups: [admissionregistration.k8s.io]
   resources: [mutatingwebhookconfigurations]
   verbs: [get, list, watch, patch]
   resourceNames: [{{ include "annulus-operator.clusterName" . }}]
-{{- end }}
 {{- end }}
 {{- if not .Values.namespaces }}
 {{ include "annulus-operator.rules" . }}

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use annulus_crds::backup::{Location, Progress, Restore, phases};
+use annulus_crds::security::Clients;
 use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupSpec, StorageCluster};
 use kube::ResourceExt;
 
@@ -15,9 +16,17 @@ use super::outcome::{Run, State, Step, starting};
 use super::report::{self, Cause, RETRY_AFTER_S};
 use super::store::Store;
 use crate::custom_resources::backups::{awaits_final_backup, awaits_restore};
+use crate::custom_resources::security_settings::has_older_members;
 
 fn progress(phase: &str, cause: Cause) -> Progress {
     Progress { phase: phase.to_owned(), reason: cause.reason.to_owned(), message: cause.message, ..Progress::default() }
+}
+
+/// Returns the options of a restore for the access rules. Resources declare these, so the store does not get those of the backup.
+pub(super) fn access_options(resource: &StorageCluster) -> Vec<String> {
+    let is_open = resource.spec.security.clients == Some(Clients::Open);
+    let options = ["--no-policy"].into_iter().chain(is_open.then_some("--allow-open"));
+    options.filter(|_| !has_older_members(resource)).map(str::to_owned).collect()
 }
 
 /// Returns the store if it would be available without its restore.

@@ -303,6 +303,7 @@ impl Round<'_> {
             None => None,
         };
         let inputs = cluster::source(&restore, backup.as_ref())
+            .map(|(location, options)| (location, [options, cluster::access_options(resource)].concat()))
             .and_then(|source| Ok((source, cluster::restore_target(resource)?)));
         let wanted = inputs
             .as_ref()

@@ -82,6 +82,8 @@ pub struct Cluster {
     pub volumes: WantedVolumes,
     /// Whether pods get default requests: the store is new, or its claims record that.
     pub has_default_requests: bool,
+    /// Members whose pods must not wait for a node without members.
+    pub may_share_node: BTreeSet<String>,
     /// The last known role. A new store with `spec.standby` is a standby from the start.
     pub role: Option<RoleStatus>,
     /// Names whose applications the store serves: its own and its alias, unless another store does.
@@ -149,6 +151,21 @@ pub struct Known {
     pub faults: Vec<FaultStatus>,
 }
 
+/// The facts from which the operator knows that a volume can have the only copy of acknowledged writes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct VolumeHistory {
+    /// Number of recoveries in which its member has remained. If the store has had more, one of them has given the member up.
+    pub recoveries: u64,
+    pub has_lost_writes: bool,
+}
+
+impl VolumeHistory {
+    /// Returns the number of recoveries of a store. Each starts the epochs at the next multiple of 2³².
+    pub fn recoveries_at(epoch: u64) -> u64 {
+        epoch >> u32::BITS
+    }
+}
+
 /// A member's Kubernetes objects and the status that it reports.
 #[derive(Debug, Clone, Default)]
 pub struct Member {
@@ -193,6 +210,8 @@ pub struct Volume {
     /// Member id in the claim's annotation. `None` if the operator never saw the member in the map. Survives a lost
     /// status.
     pub mark: Option<String>,
+    /// The facts in the claim's annotations that decide whether it outlives its member.
+    pub history: VolumeHistory,
     /// Store id in the claim's annotation.
     pub store: Option<ClusterId>,
     /// Whether it is labelled as kept although no member uses it.
@@ -319,9 +338,21 @@ impl Pod {
         let kind = self.trouble.as_ref().map(|trouble| trouble.kind);
         matches!(kind, Some(TroubleKind::ImageUnavailable | TroubleKind::CannotStart))
     }
+
+    /// Whether the scheduler names the spread over nodes as a reason why the pod has no node.
+    pub fn waits_for_spread(&self) -> bool {
+        self.trouble
+            .as_ref()
+            .is_some_and(|it| it.kind == TroubleKind::Unschedulable && it.text.contains("topology spread"))
+    }
 }
 
 impl Cluster {
+    /// Whether its members get the volumes of an earlier resource.
+    pub fn adopts(&self) -> bool {
+        self.leftovers != Leftovers::None || self.continues_earlier_store()
+    }
+
     /// Loads the facts stored in the previous status.
     pub fn remember(&mut self, status: &StorageClusterStatus) {
         // Ignore an implausibly high value. It was edited manually, and the next ordinal could overflow.

@@ -107,7 +107,7 @@ pub fn unenforced(observed: &Observed, resource: &StorageCluster) -> Option<Prob
     let is_unsupported = [Reason::ImageTooOld, Reason::RestartNeeded].iter().any(|it| it.name() == status.waits_for);
     let is_rolled =
         observed.members.values().filter_map(|it| it.pod.as_ref()).all(|pod| pod.template == observed.cluster.template);
-    (is_unsupported && is_rolled && Settings::wanted(&resource.spec).restrict_clients()).then(|| Problem {
+    (is_unsupported && is_rolled && Settings::wanted(resource).restrict_clients()).then(|| Problem {
         field: "spec.security",
         message: status.message.clone(),
         blocks_scale_down: false,

@@ -18,6 +18,7 @@ use annulus_crds::standby::{Role, RoleStatus};
 use annulus_crds::{StorageCluster, StorageClusterSpec};
 use kube::ResourceExt;
 
+use super::security_settings::Settings;
 use crate::queue::Key;
 
 /// Reason of every condition that the role of a store explains, in other kinds of resources.
@@ -94,7 +95,7 @@ pub(crate) fn difference(stores: &[Arc<StorageCluster>], store: &StorageCluster)
     let requires_tls = |spec: &StorageClusterSpec| spec.tls.clients == Some(TlsClients::Required);
     let fields = [
         ("spec.alias", theirs.alias.as_ref().is_some_and(|alias| names(store).iter().all(|it| it.name != *alias))),
-        ("spec.security.clients", own.security.clients < theirs.security.clients),
+        ("spec.security.clients", Settings::wanted(store).clients < Settings::wanted(primary).clients),
         ("spec.tls.clients", requires_tls(theirs) && !requires_tls(own)),
         ("spec.tls.issuerRef", own.tls.issuer_ref != theirs.tls.issuer_ref),
         ("spec.networkPolicy", theirs.network_policy.enabled && !own.network_policy.enabled),

@@ -2,7 +2,7 @@
 //! values. Pure.
 
 use annulus_access::{ClientTls, Clients, MemberSecurity, MemberTlsStep, Policy, Tls};
-use annulus_crds::security::SecurityStatus;
+use annulus_crds::security::{self, SecurityStatus};
 use annulus_crds::{StorageCluster, StorageClusterSpec};
 
 /// The default is the behavior of a release without TLS. Stricter settings sort last.
@@ -17,9 +17,18 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings of a spec. The schema rejects contradictions. Without the schema, the stricter value wins.
-    pub fn wanted(spec: &StorageClusterSpec) -> Self {
-        let (clients, members) = (spec.security.clients.into(), MemberTlsStep::from(spec.tls.members));
+    /// The settings that a resource asks for.
+    pub fn wanted(resource: &StorageCluster) -> Self {
+        let has_store = resource.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
+        let unset = security::Clients::when_unset(has_store, recorded(resource).map(|status| status.clients));
+        Self::of_spec(&resource.spec, unset.into())
+    }
+
+    /// The settings of a spec, with this value for an unset `security.clients`. The schema rejects contradictions. Without the schema, the stricter
+    /// value wins.
+    pub fn of_spec(spec: &StorageClusterSpec, unset: Clients) -> Self {
+        let (clients, members) =
+            (spec.security.clients.map_or(unset, Into::into), MemberTlsStep::from(spec.tls.members));
         match (clients, ClientTls::from(spec.tls.clients.unwrap_or_default())) {
             (Clients::Authenticated, tls) => {
                 Self { members: MemberTlsStep::Required, clients, client_tls: tls.max(ClientTls::Optional) }
@@ -52,6 +61,12 @@ impl Settings {
     }
 }
 
+/// Whether the store is known to have members of 0.4.0. A new store has the level 0 for a moment.
+pub(crate) fn has_older_members(resource: &StorageCluster) -> bool {
+    const UPDATED_LEVEL: i32 = 17;
+    resource.status.as_ref().and_then(|status| status.format_level).is_some_and(|it| (1..UPDATED_LEVEL).contains(&it))
+}
+
 /// `status.security`, if it describes an existing store.
 pub(crate) fn recorded(resource: &StorageCluster) -> Option<&SecurityStatus> {
     resource.status.as_ref().filter(|status| status.cluster_id.is_some())?.security.as_ref()
@@ -75,15 +90,21 @@ pub(crate) fn newest(
     reported.chain(recorded).max()
 }
 
-/// The settings that a new pod uses until it has the policy: those of the store, or those of the spec for a new store.
+/// The settings that a new pod uses until it has the policy: those of the store, or those of the spec for a new store. With `adopts`, the
+/// pods get the volumes of an earlier store, which stays open if it was.
 ///
 /// `None`: the pod gets no certificate. There is none, and the store does not need one, so the pod must not wait for it.
-pub fn for_new_pods(resource: &StorageCluster, reports: impl Iterator<Item = MemberSecurity>) -> Option<Settings> {
+pub fn for_new_pods(
+    resource: &StorageCluster,
+    adopts: bool,
+    reports: impl Iterator<Item = MemberSecurity>,
+) -> Option<Settings> {
     let status = resource.status.as_ref();
     let settings = match newest(resource, reports) {
         Some((_, settings)) => settings,
         None if status.is_some_and(|status| status.cluster_id.is_some()) => Settings::default(),
-        None => Settings::wanted(&resource.spec),
+        None if adopts => Settings::of_spec(&resource.spec, Clients::Open),
+        None => Settings::wanted(resource),
     };
     let lacks_certificate =
         status.and_then(|status| status.security.as_ref()).is_some_and(|it| it.ca_expires.is_none());
@@ -103,7 +124,7 @@ mod tests {
         {
             for members in MemberTlsStep::ALL {
                 let spec = json!({"security": {"clients": clients}, "tls": {"clients": tls, "members": members}});
-                let wanted = Settings::wanted(&serde_json::from_value(spec).unwrap());
+                let wanted = Settings::of_spec(&serde_json::from_value(spec).unwrap(), Clients::Open);
                 assert_eq!(wanted.at_step(wanted.members), wanted);
                 for step in MemberTlsStep::ALL {
                     let mut policy = Policy::default();

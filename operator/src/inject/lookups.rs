@@ -95,7 +95,7 @@ impl Lookups {
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &resource);
         within(format!("the StorageCluster {namespace}/{name}"), async {
             let Some(cluster) = serving(&api, name).await? else { return Ok(Found::Missing) };
-            let spec = inject::relevant_spec(&cluster.data["spec"]).map_err(kube::Error::SerdeError)?;
+            let spec = inject::relevant_spec(&cluster.data).map_err(kube::Error::SerdeError)?;
             Ok(if !spec.admits_namespace(namespace, pod_namespace) {
                 Found::Missing
             } else if cluster.metadata.deletion_timestamp.is_some() {

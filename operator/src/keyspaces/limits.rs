@@ -28,7 +28,7 @@ pub(super) fn settings(store: &StorageCluster, resource: &StorageKeyspace) -> Re
     if !is_admitted(store, resource) {
         let namespace = resource.namespace().unwrap_or_default();
         let message = format!(
-            "namespace {namespace} is not in spec.access.namespaces of the StorageCluster: its owner has to add it"
+            "namespace {namespace} is not in spec.access.namespaces of the StorageCluster, or was created again: its owner has to add or confirm it"
         );
         return Err(Cause::new("NamespaceNotListed", message));
     }

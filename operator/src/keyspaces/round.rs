@@ -25,6 +25,7 @@ use crate::backups::store::Store;
 use crate::context::Context;
 use crate::custom_resources::keyspaces::{is_admitted, is_bound, name_in_store};
 use crate::custom_resources::roles::{NOT_PRIMARY, role, serving};
+use crate::custom_resources::security_settings::has_older_members;
 use crate::kubernetes::absence::{Find, is_absent};
 use crate::kubernetes::events;
 use crate::queue::{Key, Outcome};
@@ -71,7 +72,8 @@ struct Members {
 /// Runs one round. The store does not have to exist.
 pub async fn reconcile(context: &Context, security: &security::State, key: &Key) -> Outcome {
     let mut resources = context.caches.keyspaces_of(key);
-    let cluster = serving(&context.caches.clusters.state(), key).cloned();
+    let stores = context.caches.clusters.state();
+    let mut cluster = serving(&stores, key).cloned();
     let mut has_failed = !orphans::stop(context, key).await;
     if resources.is_empty() {
         context.metrics.keyspaces().record(key, &[]);
@@ -81,6 +83,9 @@ pub async fn reconcile(context: &Context, security: &security::State, key: &Key)
     let is_starting = cluster.as_ref().is_some_and(|it| security::is_managed(it) && security.addresses(it).is_none());
     if !context.caches.clusters.is_complete() || is_starting {
         return Outcome::Again(BUSY);
+    }
+    if let Some(store) = cluster.take() {
+        cluster = Some(security::Namespaces::check(&context.client, &stores, &store).await.restrict(store));
     }
     let store = members(context, security, key, cluster.as_ref()).await;
     let quotas = Quotas::of(store.as_ref().map_or(&[], |store| &store.list.keyspaces));
@@ -272,6 +277,8 @@ impl Round<'_> {
             (Store::of(&store.cluster).map_err(Stop::Wait)?, Task::RestoreKeyspace.job_name(&*resource));
         let job = restore::source(&wanted, &schedules, &backups).map(|(location, mut options)| {
             options.extend(restore::options(resource, &status, id, quota_bytes));
+            // Only its rule gives access to this keyspace, also in an open store.
+            options.extend((!has_older_members(&store.cluster)).then(|| "--allow-open".to_owned()));
             let (owner, omits_user) = (&*store.cluster, self.context.defaults.omits_user);
             (Task::RestoreKeyspace.named_job(owner, &job_name, &target, &location, &options, omits_user), location)
         });

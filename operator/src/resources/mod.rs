@@ -26,7 +26,7 @@ pub mod template;
 mod tests;
 pub mod volume;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_client::ClusterId;
 use annulus_crds::{StorageCluster, StorageClusterSpec, annotations, labels};
@@ -96,6 +96,8 @@ pub struct Facts {
     pub kept_bytes: Option<u64>,
     /// Whether pods get default [`requests`]. Claims pass it on in the same way.
     pub has_default_requests: bool,
+    /// Members whose pods must not wait for a node without members.
+    pub may_share_node: BTreeSet<String>,
     /// Whether new pods reject clients until the store has received a backup.
     pub awaits_data: bool,
     /// Names of the Services for clients that select this store.

@@ -70,7 +70,7 @@ pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
             containers: vec![container(facts, member)],
             volumes: Some([volume(member)].into_iter().chain(tls_volume(facts)).collect()),
             affinity: Some(merged_affinity(facts, member.zone.as_deref())),
-            topology_spread_constraints: Some(topology_spread(facts)),
+            topology_spread_constraints: Some(topology_spread(facts, &member.name)),
             tolerations: unless_empty(tolerations(facts)),
             node_selector: Some(template.node_selector.clone()).filter(|labels| !labels.is_empty()),
             priority_class_name: template.priority_class_name.clone(),

@@ -1,6 +1,6 @@
 //! Topology spread, affinity and tolerations of member pods.
 
-use annulus_crds::storage_cluster::Spread;
+use annulus_crds::topology::Spread;
 use k8s_openapi::api::core::v1::{
     Affinity, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm, PodAntiAffinity, Toleration,
     TopologySpreadConstraint, WeightedPodAffinityTerm,
@@ -13,27 +13,27 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 const NODE_LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 /// Spreads members evenly over zones, and over nodes.
-pub(super) fn topology_spread(facts: &Facts) -> Vec<TopologySpreadConstraint> {
-    let when_unsatisfiable = match facts.spec.topology.spread {
-        Spread::Preferred => "ScheduleAnyway",
-        Spread::Required => "DoNotSchedule",
-    };
-    let over = |key: &str, taints: Option<&str>| TopologySpreadConstraint {
-        label_selector: Some(facts.label_selector()),
-        max_skew: 1,
-        topology_key: key.to_owned(),
-        when_unsatisfiable: when_unsatisfiable.to_owned(),
-        node_taints_policy: taints.map(str::to_owned),
-        ..TopologySpreadConstraint::default()
+///
+/// With `Preferred`, a strict spread over the usable nodes gives each member its own one while there are enough, and still works with a single node. A
+/// required anti-affinity would not, and would also keep the replacement of a member from starting.
+pub(super) fn topology_spread(facts: &Facts, member: &str) -> Vec<TopologySpreadConstraint> {
+    let spread = facts.spec.topology.spread;
+    let over = |key: &str| {
+        let is_strict = spread == Spread::Required
+            || (spread == Spread::Preferred && key == HOSTNAME && !facts.may_share_node.contains(member));
+        TopologySpreadConstraint {
+            label_selector: Some(facts.label_selector()),
+            max_skew: 1,
+            topology_key: key.to_owned(),
+            when_unsatisfiable: if is_strict { "DoNotSchedule" } else { "ScheduleAnyway" }.to_owned(),
+            // Tainted nodes would count as free ones, and block scheduling on the others.
+            node_taints_policy: Some("Honor".to_owned()),
+            ..TopologySpreadConstraint::default()
+        }
     };
     let zone_key = &facts.spec.topology.zone_key;
-    // Ignore zones whose nodes are all tainted, or they would block scheduling in the other zones.
-    let mut constraints = vec![over(zone_key, Some("Honor"))];
     // The API server rejects two constraints with the same key.
-    if zone_key != HOSTNAME {
-        constraints.push(over(HOSTNAME, None));
-    }
-    constraints
+    [over(zone_key)].into_iter().chain((zone_key != HOSTNAME).then(|| over(HOSTNAME))).collect()
 }
 
 /// Returns the user's affinity plus an anti-affinity between members. An even spread alone would let two members share
@@ -51,7 +51,7 @@ pub(super) fn merged_affinity(facts: &Facts, zone: Option<&str>) -> Affinity {
     }
     let anti = merged.pod_anti_affinity.get_or_insert_with(PodAntiAffinity::default);
     match facts.spec.topology.spread {
-        Spread::Preferred => anti
+        Spread::Preferred | Spread::Optional => anti
             .preferred_during_scheduling_ignored_during_execution
             .get_or_insert_default()
             .push(WeightedPodAffinityTerm { pod_affinity_term: apart, weight: 100 }),

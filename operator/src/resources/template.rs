@@ -102,7 +102,8 @@ fn unless_default(value: &Value, default: Option<&Value>) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
-    use annulus_crds::storage_cluster::{Adopt, PullPolicy, Spread, Storage, VolumeRetention, WhenDeleted, WhenScaled};
+    use annulus_crds::storage_cluster::{Adopt, PullPolicy, Storage, VolumeRetention, WhenDeleted, WhenScaled};
+    use annulus_crds::topology::Spread;
     use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
 
     use super::*;
@@ -132,7 +133,7 @@ mod tests {
                 facts.spec.access.ceilings = serde_json::from_value(json!({"a": {"requestsPerSecond": 1}})).unwrap()
             },
             |facts| facts.security = None,
-            |facts| facts.spec.security.clients = annulus_crds::security::Clients::Authenticated,
+            |facts| facts.spec.security.clients = Some(annulus_crds::security::Clients::Authenticated),
             |facts| facts.spec.tls.extra_names.push("store.example".to_owned()),
             |facts| facts.spec.access.namespaces.push("team-a".to_owned()),
             |facts| facts.spec.replicas = 9,

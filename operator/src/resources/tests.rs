@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use annulus_crds::storage_cluster::Spread;
+use annulus_crds::topology::Spread;
 use annulus_crds::{StorageClusterSpec, annotations, labels};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -27,9 +27,10 @@ pub(crate) fn default() -> Facts {
         spec_size: "10Gi".to_owned(),
         kept_bytes: None,
         has_default_requests: false,
+        may_share_node: Default::default(),
         awaits_data: false,
         service_names: vec!["demo".to_owned()],
-        security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
+        security: Some(Settings::of_spec(&serde_json::from_value(json!({})).unwrap(), Default::default())),
         network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
     }
 }
@@ -238,7 +239,13 @@ fn spread_selects_required_or_preferred_anti_affinity() {
         let preferred = anti.preferred_during_scheduling_ignored_during_execution.map_or(0, |terms| terms.len());
         (spread, required, preferred)
     };
-    assert_eq!(rules(&facts), (vec!["ScheduleAnyway".to_owned(); 2], 0, 1));
+    assert_eq!(rules(&facts), (["ScheduleAnyway", "DoNotSchedule"].map(str::to_owned).into(), 0, 1));
+    let mut sharing = default();
+    sharing.may_share_node.extend(second_pod(&facts).metadata.name);
+    facts.spec.topology.spread = Spread::Optional;
+    for facts in [&sharing, &facts] {
+        assert_eq!(rules(facts), (vec!["ScheduleAnyway".to_owned(); 2], 0, 1));
+    }
     facts.spec.topology.spread = Spread::Required;
     assert_eq!(rules(&facts), (vec!["DoNotSchedule".to_owned(); 2], 1, 0));
     facts.spec.topology.zone_key = "kubernetes.io/hostname".to_owned();
@@ -284,6 +291,6 @@ fn network_policy_is_created_only_on_request() {
 #[test]
 fn field_managers_are_distinct() {
     use field_managers::{ACCESS, FINALIZER, MEMBERS, STATUS};
-    let all = std::collections::BTreeSet::from([ACCESS, FINALIZER, MEMBERS, STATUS]);
+    let all = BTreeSet::from([ACCESS, FINALIZER, MEMBERS, STATUS]);
     assert!(all.len() == 4 && all.iter().all(|name| name.len() <= 128));
 }

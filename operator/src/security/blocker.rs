@@ -27,6 +27,8 @@ pub enum Reason {
     SecretMissing,
     /// A token can't be used.
     TokenInvalid,
+    /// A listed namespace was created again.
+    NamespaceReplaced,
     /// A value of the spec has no effect.
     InvalidSpec,
     /// The StorageCluster is paused.

@@ -31,6 +31,7 @@ mod keyspace_secrets;
 mod limits;
 mod limits_and_audit;
 mod members;
+mod namespaces;
 mod objects;
 mod policy;
 mod report;
@@ -42,6 +43,7 @@ mod timing;
 mod tokens;
 mod verdict;
 
+pub(crate) use namespaces::Namespaces;
 pub use objects::is_managed;
 pub use round::{reconcile, remove};
 pub use state::State;

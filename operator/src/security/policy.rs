@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use annulus_access::{Can, Grant, Policy, Rule, Subject, VersionedPolicy};
+use annulus_access::{Can, Clients, Grant, Policy, Rule, Subject, VersionedPolicy};
 use annulus_crds::security::{admin_service_account, audience, audience_of_id};
 
 use super::blocker::{Blocker, Reason};
@@ -11,11 +11,13 @@ use super::objects::Objects;
 use super::rules;
 use super::tokens::Tokens;
 use super::verdict::Verdict;
-use crate::custom_resources::security_settings::Settings;
+use crate::custom_resources::security_settings::{Settings, has_older_members};
 use crate::stores::{self, NodeAddress, Stores};
 
 /// The name has no slash, so it cannot collide with the rule of a StorageAccess.
 const ADMIN_RULE: &str = "kubectl-annulus";
+/// The rule with which the applications beside a new store can use it, until its owner writes a rule.
+const OWN_NAMESPACE_RULE: &str = "own-namespace";
 /// Earlier issuers stay valid, because running pods renew their tokens only after 48 minutes. Their tokens still need the
 /// signature of a current key.
 const MAX_ISSUERS: usize = 3;
@@ -61,9 +63,38 @@ impl Parts<'_> {
         Ok(())
     }
 
+    /// Whether this is the operator's first policy for a new store whose spec does not say who may use it.
+    fn is_first_by_default(&self, current: &Policy) -> bool {
+        self.objects.resource.spec.security.clients.is_none()
+            && current.clients == Clients::Authenticated
+            && current.service_accounts.audiences.is_empty()
+    }
+
+    /// Returns the reason why the first policy must wait. No later one could add the rule for the store's namespace.
+    pub(super) fn first_rule_blocker(&self, current: &Policy) -> Option<Blocker> {
+        if self.is_first_by_default(current) && self.verdicts.is_none() {
+            return Some(Reason::StepWaits.because("the first policy waits for the list of StorageAccess resources"));
+        }
+        let message = "the store's image can't admit a whole namespace: use a newer one, or set spec.security.clients";
+        let is_old = has_older_members(self.objects.resource) && self.own_namespace_rule(current).is_some();
+        is_old.then(|| Reason::ImageTooOld.because(message))
+    }
+
+    /// Once the rule is removed, it never returns. So deleting the last StorageAccess does not open the store.
+    fn own_namespace_rule(&self, current: &Policy) -> Option<(String, Rule)> {
+        let Objects { resource, namespace, .. } = *self.objects;
+        // A mistake in the owner's first rule must not leave the store open, and a stranger must not be able to close it.
+        let has_rule = self.verdicts.into_iter().flatten().any(|it| it.rule.is_ok() || it.namespace() == namespace);
+        let applies = resource.spec.security.clients.is_none()
+            && (self.is_first_by_default(current) || current.rules.contains_key(OWN_NAMESPACE_RULE));
+        let allow = vec![Grant::keys("", &[Can::Read, Can::Write]), Grant::locks("", &[Can::Hold, Can::Inspect])];
+        let rule = Rule { subjects: vec![Subject::all_accounts(namespace)], allow };
+        (applies && !has_rule).then(|| (OWN_NAMESPACE_RULE.to_owned(), rule))
+    }
+
     fn target(&self, policy: &Policy) -> Settings {
         let spec = &self.objects.resource.spec;
-        let (current, mut target) = (Settings::of_policy(policy), Settings::wanted(spec));
+        let (current, mut target) = (Settings::of_policy(policy), Settings::of_spec(spec, policy.clients));
         if !self.supports_tls {
             target.members = target.members.min(current.members);
         }
@@ -90,7 +121,7 @@ impl Parts<'_> {
         Policy {
             service_accounts,
             tokens: self.tokens.replacing(&current.tokens),
-            rules: self.rules(&current.rules),
+            rules: self.rules(&current.rules).into_iter().chain(self.own_namespace_rule(current)).collect(),
             ..*current
         }
     }

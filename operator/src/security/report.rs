@@ -10,6 +10,7 @@ use kube::runtime::events::{EventType, Recorder};
 use serde_json::{Value, json};
 
 use super::blocker::{Blocker, Reason, listed};
+use super::namespaces::Namespaces;
 use super::objects::Objects;
 use super::state::Memory;
 use crate::custom_resources::security_settings::Settings;
@@ -27,9 +28,10 @@ pub(super) fn status(
     version: u64,
     settings: Settings,
     mut blockers: Vec<Blocker>,
+    namespaces: &Namespaces,
 ) -> (SecurityStatus, Option<Reason>) {
     let (spec, members_behind) = (&objects.resource.spec, memory.members.behind(version));
-    let wanted = Settings::wanted(spec);
+    let wanted = Settings::of_spec(spec, settings.clients);
     if blockers.is_empty() {
         blockers.extend(difference(wanted, settings, spec.paused));
     }
@@ -70,6 +72,8 @@ pub(super) fn status(
             .and_then(time),
         ca_expires: ca_s.and_then(time),
         ca_rotation: rotation.map(str::to_owned),
+        namespace_uids: namespaces.uids.clone(),
+        unconfirmed_namespaces: namespaces.unconfirmed.clone(),
         waits_for: reason.map(Reason::name).unwrap_or_default(),
         message: shortened(&messages.join("; "), MAX_MESSAGE_BYTES),
     };
@@ -109,8 +113,19 @@ pub(super) async fn publish(
     }
     // With an older CRD, an apply fails, while a merge patch is only pruned. It needs null to remove a field.
     let mut fields = json!(now);
-    for key in ["membersBehind", "certificateExpires", "caExpires", "caRotation", "waitsFor", "message"] {
+    for key in [
+        "membersBehind",
+        "certificateExpires",
+        "caExpires",
+        "caRotation",
+        "unconfirmedNamespaces",
+        "waitsFor",
+        "message",
+    ] {
         fields[key] = fields.get(key).cloned().unwrap_or(Value::Null);
+    }
+    for forgotten in before.namespace_uids.keys().filter(|name| !now.namespace_uids.contains_key(*name)) {
+        fields["namespaceUids"][forgotten] = Value::Null;
     }
     let patch = json!({"metadata": {"uid": objects.resource.metadata.uid}, "status": {"security": fields}});
     let parameters = PatchParams { field_manager: Some(field_managers::SECURITY.to_owned()), ..PatchParams::default() };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_access::{AuditRules, LimitRules, MemberTlsStep, VersionedPolicy};
+use annulus_access::{AuditRules, Clients, LimitRules, MemberTlsStep, VersionedPolicy};
 use annulus_crds::security::{admin_service_account, ca_config_map, split_reference};
 use annulus_crds::{StorageAccess, StorageCluster, StorageKeyspace, annotations};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
@@ -17,6 +17,7 @@ use super::discovery::Signer;
 use super::keyspace_secrets::Inputs;
 use super::limits::{Ceilings, lower_ceilings};
 use super::limits_and_audit::Wanted;
+use super::namespaces::Namespaces;
 use super::objects::{Objects, annotation, is_managed};
 use super::policy::Parts;
 use super::request::Request;
@@ -67,7 +68,8 @@ pub async fn reconcile(context: &Context, state: &State, key: &Key) -> Outcome {
     if !is_managed(&resource) {
         return Outcome::Again(QUIET);
     }
-    let mut blockers = Vec::new();
+    let mut namespaces = Namespaces::check(&context.client, &stores, &resource).await;
+    let (resource, mut blockers) = (namespaces.restrict(resource), std::mem::take(&mut namespaces.blockers));
     let mut keyspaces = Vec::from_iter(roles::names(&resource).iter().flat_map(|it| context.caches.keyspaces_of(it)));
     keyspaces.retain(|keyspace| has_access(&resource, keyspace));
     let request = Request::new(name, namespace, &resource.spec.tls, &mut blockers);
@@ -81,7 +83,8 @@ pub async fn reconcile(context: &Context, state: &State, key: &Key) -> Outcome {
         request: Request { has_keyspaces: !keyspaces.is_empty(), ca_owner, ..request },
         served: roles::served_names(&stores, &resource),
         keyspaces: context.caches.keyspaces.is_complete().then_some(keyspaces),
-        wanted: Settings::wanted(&resource.spec),
+        wanted: Settings::wanted(&resource),
+        namespaces,
         memory: state.replace(&resource, Memory::default()),
         blockers,
         now_s: now.as_second(),
@@ -141,6 +144,7 @@ struct Round<'a> {
     /// The resources that get a rule. `None` if they are not known.
     keyspaces: Option<Vec<Arc<StorageKeyspace>>>,
     wanted: Settings,
+    namespaces: Namespaces,
     memory: Memory,
     blockers: Vec<Blocker>,
     now_s: i64,
@@ -312,6 +316,9 @@ impl Round<'_> {
         };
         let (objects, tokens) = (&self.objects, &self.memory.tokens);
         let parts = Parts { objects, store_id, verdicts, signer: signer.as_ref(), tokens, has_admin, supports_tls };
+        if let Some(blocker) = parts.first_rule_blocker(&current.policy) {
+            return (Some(current), Some(blocker));
+        }
         let written = parts.write(stores, at, self.context.fence, &mut current).await;
         (Some(current), written.err().map(Blocker::from))
     }
@@ -476,14 +483,18 @@ impl Round<'_> {
         let (version, settings) = match stored {
             Some(stored) => (stored.version, Settings::of_policy(&stored.policy)),
             None => {
-                security_settings::newest(objects.resource, memory.members.reports(self.store_id)).unwrap_or_default()
+                // The status of a new store must never say Open: that would become the value of an unset `security.clients`.
+                let initial = if self.store_id.is_none() { self.wanted.clients } else { Clients::Open };
+                let newest = security_settings::newest(objects.resource, memory.members.reports(self.store_id));
+                newest.unwrap_or((0, Settings { clients: initial, ..Settings::default() }))
             }
         };
         if stored.is_some() && settings.members == MemberTlsStep::Required {
             self.state.update_credentials(objects.resource, |credentials| credentials.requires_tls = true);
         }
         let is_changing = self.blockers.iter().any(|blocker| blocker.reason.is_temporary());
-        let (status, reason) = report::status(objects, memory, version, settings, std::mem::take(&mut self.blockers));
+        let (status, reason) =
+            report::status(objects, memory, version, settings, std::mem::take(&mut self.blockers), &self.namespaces);
         let is_changing = is_changing || !status.members_behind.is_empty() || reason.is_some_and(Reason::is_temporary);
         if security_settings::recorded(objects.resource).is_some_and(|before| *before != status) {
             memory.changed_s = self.now_s;

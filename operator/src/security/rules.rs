@@ -87,7 +87,7 @@ pub(super) fn check_rule(
         [namespace].into_iter().chain(rule.subjects.iter().filter_map(|subject| subject.namespace.as_deref()));
     if let Some(unlisted) = namespaces.find(|namespace| !spec.admits_namespace(store_namespace, namespace)) {
         let message = format!(
-            "namespace {unlisted} is not in spec.access.namespaces of the StorageCluster: its owner has to add it"
+            "namespace {unlisted} is not in spec.access.namespaces of the StorageCluster, or was created again: its owner has to add or confirm it"
         );
         return Err(Rejection { reason: "NamespaceNotListed", message });
     }

@@ -297,7 +297,7 @@ async fn a_new_keyspace_waits_for_its_restore_which_reads_only_its_namespace() {
     scene.until_keyspace(TEAM, "copy", "Restoring BackupUnusable").await;
     scene.add_schedule();
     let arguments = scene.end_job("keyspace", Some("there is no keyspace")).await;
-    let expected = "restore s3://bucket/demo --time=2026-12-01T10:00:00Z --keyspace=team.other.db --as=team.copy --quota=1073741824B --result";
+    let expected = "restore s3://bucket/demo --time=2026-12-01T10:00:00Z --keyspace=team.other.db --as=team.copy --quota=1073741824B --allow-open --result";
     assert!(arguments.starts_with(expected), "{arguments}");
     scene.until_keyspace(TEAM, "copy", "Failed JobFailed").await;
     assert_eq!(scene.stored(), [""; 0]);

@@ -30,6 +30,7 @@ mod backup_jobs;
 mod backups;
 mod certificates;
 mod damage;
+mod defaults;
 mod faults;
 mod growth;
 mod hibernation;

@@ -128,6 +128,20 @@ fn scale_down_retains_volumes_if_configured() {
 }
 
 #[test]
+fn only_the_volume_of_a_member_that_a_recovery_gave_up_is_kept() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 5}));
+    let lost = world.map().members.pop().unwrap();
+    world.set_down(&lost.name, true);
+    world.spec.replicas = 4;
+    world.recover_without(&lost.name);
+    world.settle(300);
+    assert!(world.has_volume(&lost.name));
+    world.spec.replicas = 3;
+    world.settle(300);
+    assert!(world.has_volume(&lost.name) && world.names().len() == 4, "{:?}", world.names());
+}
+
+#[test]
 fn a_ready_member_without_a_response_allows_no_restart_and_no_eviction() {
     let mut world = running_world(json!({"partitions": 8}));
     let without_response = |world: &World, name: &str| {

@@ -51,7 +51,11 @@ pub struct Scene {
 }
 
 impl Scene {
-    pub fn new(seed: u64, spec: Value) -> Self {
+    /// The store is open, unless the spec sets `security.clients`. With `null`, the field is absent.
+    pub fn new(seed: u64, mut spec: Value) -> Self {
+        if spec["security"].get("clients").is_none() {
+            spec["security"]["clients"] = json!("Open");
+        }
         let cluster = Cluster::with_nodes(seed, 6);
         let resource = json!({
             "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageCluster",

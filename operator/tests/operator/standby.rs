@@ -228,7 +228,7 @@ async fn the_archiver_runs_until_it_has_closed_all_partitions() {
 
 /// Creates the primary `old` with its Service. It gets only security rounds.
 async fn create_old(scene: &mut Scene) {
-    let mut old = StorageCluster::new("old", from_value(json!({})).unwrap());
+    let mut old = StorageCluster::new("old", from_value(json!({"security": {"clients": "Open"}})).unwrap());
     old.finalizers_mut().push(FINALIZER.to_owned());
     let owner = scene.cluster.create(&old).unwrap().controller_owner_ref(&());
     let service = json!({

@@ -53,6 +53,14 @@ impl Store {
         Ok(Self { map, groups, unheard: BTreeSet::new(), hung: BTreeSet::new(), reports: Reports::new(now, TICK), now })
     }
 
+    /// Gives up a member, as a recovery does.
+    pub fn recover_without(&mut self, name: &str) {
+        let members = self.map.members.iter().filter(|member| member.name != name).cloned().collect();
+        let map = Map::bootstrap(self.map.cluster, self.map.partitions(), 3, members).unwrap();
+        self.map = Map { epoch: annulus_core::recovery::JUMP, level: self.map.level, ..map };
+        self.groups = Groups::of(&self.map);
+    }
+
     /// Replaces the member list.
     pub fn set_members(&mut self, fence: u64, request: &Members) -> Result<(), Error> {
         self.submit(fence, request.epoch, Command::Members(request.members.iter().map(desired).collect()))

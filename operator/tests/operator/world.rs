@@ -102,6 +102,10 @@ impl World {
         self.nodes.with_store(|store| store.map.level = level).expect("there is a store");
     }
 
+    pub fn recover_without(&self, name: &str) {
+        self.nodes.with_store(|store| store.recover_without(name)).expect("there is a store");
+    }
+
     pub fn delete(&self) {
         self.cluster.delete::<StorageCluster>(NAMESPACE, NAME).unwrap();
     }

@@ -92,8 +92,11 @@ pub async fn apply(
         marked &= !matches!(action, Action::MarkVolume { .. });
         result = result.and(Err(error));
     }
+    // A new member could take the node of one that restarts at the same time.
+    let has_added = plan.actions.iter().any(|action| is_new(action) && !skipped.contains(action.member()));
+    let must_wait = |step: &Step| has_added && matches!(step, Step::Roll { .. });
     // Record the member id on each claim before anything is removed.
-    if let Some(step) = plan.step.as_ref().filter(|_| marked) {
+    if let Some(step) = plan.step.as_ref().filter(|step| marked && !must_wait(step)) {
         cluster.step(step).await?;
     }
     result
@@ -220,9 +223,13 @@ impl Cluster<'_> {
                 let annotations = json!({annotations::SPEC_CLASS: class, annotations::SPEC_SIZE: self.facts.spec_size});
                 self.patch_volume(member, json!({"metadata": {"annotations": annotations}})).await
             }
-            Action::MarkVolume { member, id } => {
+            Action::MarkVolume { member, id, history } => {
+                let recoveries = (history.recoveries > 0).then(|| history.recoveries.to_string());
                 let (id, store) = (id.to_string(), self.facts.store.to_string());
-                let annotations = json!({annotations::MEMBER_ID: id, annotations::STORE: store});
+                let annotations = json!({
+                    annotations::MEMBER_ID: id, annotations::STORE: store, annotations::RECOVERIES: recoveries,
+                    annotations::LOST_WRITES: history.has_lost_writes.then_some("true"),
+                });
                 // A volume that was kept is in use again.
                 let metadata = json!({"annotations": annotations, "labels": {labels::RETAINED: null}});
                 self.patch_volume(member, json!({"metadata": metadata})).await

@@ -11,7 +11,7 @@ use kube::api::ObjectMeta;
 use kube::runtime::reflector::ObjectRef;
 
 use super::{identity, resize, trouble, volume_changes};
-use crate::clusters::model::{Cluster, Leftovers, Member, Pod, Trouble, TroubleKind, Volume};
+use crate::clusters::model::{Cluster, Leftovers, Member, Pod, Trouble, TroubleKind, Volume, VolumeHistory};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::nodes::is_node_down;
 use crate::resources;
@@ -216,6 +216,10 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         is_retired: claim.annotations().contains_key(annotations::RETIRED),
         mark: claim.annotations().get(annotations::MEMBER_ID).cloned(),
+        history: VolumeHistory {
+            recoveries: resize::number(claim, annotations::RECOVERIES).unwrap_or_default(),
+            has_lost_writes: claim.annotations().contains_key(annotations::LOST_WRITES),
+        },
         store: identity::store_of(claim),
         is_retained: claim.labels().contains_key(labels::RETAINED),
         is_kept_by_argo: claim.annotations().contains_key(annotations::KEPT_BY_ARGO[0].0),

@@ -83,7 +83,7 @@ pub async fn observe(
     let (pods, volumes) = found(client, caches, &cluster, freshness).await?;
     let known = resource.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.parse().ok());
     identity::resolve(&mut cluster, known, &volumes);
-    if !awaits_restore(resource) || cluster.leftovers != Leftovers::None || cluster.continues_earlier_store() {
+    if !awaits_restore(resource) || cluster.adopts() {
         cluster.spec.restore = None;
     }
     if !awaits_final_backup(resource) {
@@ -107,6 +107,7 @@ pub async fn observe(
     cluster.grown_bytes = grown_bytes(&members);
     cluster.has_default_requests = (members.is_empty() && !cluster.was_made)
         || members.values().flat_map(|member| &member.volume).any(|volume| volume.has_default_requests);
+    cluster.may_share_node = may_share_node(&members, resource);
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
     cluster.volumes.lacks_class = kubernetes::lacks_class(caches, &cluster.spec.storage.storage_class_name);
     volume_changes::check_room(&mut cluster, &mut members);
@@ -153,6 +154,16 @@ async fn ask_members(
     tokio::join!(store(stores, cluster, members), health::read(stores, cluster, members))
 }
 
+/// Returns the members whose volumes may exist only on the node of another member.
+fn may_share_node(members: &BTreeMap<String, Member>, resource: &StorageCluster) -> BTreeSet<String> {
+    let last = || resource.status.iter().flat_map(|status| &status.members).filter(|it| !it.node.is_empty());
+    let had_own_node = |name: &String| {
+        last().find(|it| it.name == *name).is_some_and(|own| last().filter(|it| it.node == own.node).count() == 1)
+    };
+    let bound = members.iter().filter(|(_, member)| member.volume.as_ref().is_some_and(|volume| volume.is_bound));
+    bound.map(|(name, _)| name).filter(|name| !had_own_node(name)).cloned().collect()
+}
+
 fn security_of_new_pods(
     resource: &StorageCluster,
     cluster: &Cluster,
@@ -160,7 +171,11 @@ fn security_of_new_pods(
 ) -> Option<Settings> {
     let answers =
         members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
-    security_settings::for_new_pods(resource, answers.map(|answer| answer.security().unwrap_or_default()))
+    security_settings::for_new_pods(
+        resource,
+        cluster.adopts(),
+        answers.map(|answer| answer.security().unwrap_or_default()),
+    )
 }
 
 /// Whether clients that connect to the Service would still fail, because Kubernetes has not set up its address yet. Once the store is
@@ -194,6 +209,7 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         spec_size: cluster.volumes.spec_size.clone(),
         kept_bytes: cluster.volumes.kept_bytes,
         has_default_requests: cluster.has_default_requests,
+        may_share_node: cluster.may_share_node.clone(),
         awaits_data: cluster.spec.restore.is_some() || cluster.awaits_first_copy(),
         service_names: cluster.service_names.clone(),
     }
@@ -221,6 +237,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         grown_bytes: None,
         volumes: WantedVolumes { spec_size: resource.spec.storage.size.clone(), ..WantedVolumes::default() },
         has_default_requests: false,
+        may_share_node: BTreeSet::new(),
         role: None,
         service_names: Vec::new(),
         drain: named(annotations::DRAIN).into_iter().collect(),

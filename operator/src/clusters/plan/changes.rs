@@ -5,6 +5,7 @@ use annulus_client::{ClusterId, MemberId};
 
 use super::gate::Gate;
 use crate::clusters::model::Refused;
+use crate::clusters::model::VolumeHistory;
 
 /// The changes of one round.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,7 +52,7 @@ pub enum Action {
         /// The zone that it has to run in; `None`: any.
         zone: Option<String>,
     },
-    /// Delete a pod that serves nothing: it has finished, is a stray, or is outdated and never joined.
+    /// Delete a pod that serves nothing: it has finished, is a stray, is outdated and never joined, or must share a node to start.
     ClearPod { member: String, uid: String },
     /// Request the size in the spec for a claim: more, or less than was requested by mistake.
     ResizeVolume { member: String },
@@ -60,7 +61,7 @@ pub enum Action {
     /// Record on a claim that it satisfies the current `spec.storage`.
     RecordStorage { member: String },
     /// Record the member id on a claim, so that the claim is never mistaken for an empty one.
-    MarkVolume { member: String, id: MemberId },
+    MarkVolume { member: String, id: MemberId, history: VolumeHistory },
     /// Record on a claim the store that its pod has reported.
     IdentifyVolume { member: String, store: ClusterId },
     /// Mark the claim of a removed member as retained.

@@ -1,5 +1,8 @@
 //! Plans for a cluster whose store is not created yet or is unreachable.
 
+use annulus_access::Clients;
+use annulus_crds::security::{TlsClients, TlsMembers};
+
 use super::changes::{Plan, Step, Wait};
 use super::faults::why_hung;
 use super::gate::Gate;
@@ -21,6 +24,13 @@ pub(super) fn plan(observed: &Observed) -> Plan {
         }
         plan.wait = Some(why_unreachable(observed, &members));
         return plan;
+    }
+    let spec = &observed.cluster.spec;
+    let lacks_tls = spec.tls.members != TlsMembers::Required || spec.tls.clients == Some(TlsClients::Off);
+    if members.is_empty() && spec.security.clients.is_none() && lacks_tls {
+        let message = "a new store requires credentials, which need TLS: remove spec.tls.members and spec.tls.clients, or set \
+                       spec.security.clients to Open";
+        return Plan::waiting(Wait::new(Gate::SecurityUnsupported, None, message));
     }
     let (abandoned, members) = abandoned(observed, members);
     for (name, _) in &members {
@@ -70,7 +80,8 @@ fn bootstrap(observed: &Observed, members: &[(&String, &Member)], wanted: usize,
                 return;
             }
             Some(answer)
-                if answer.security().is_none() && Settings::wanted(&observed.cluster.spec).restrict_clients() =>
+                if answer.security().is_none()
+                    && Settings::of_spec(&observed.cluster.spec, Clients::Authenticated).restrict_clients() =>
             {
                 let message = format!(
                     "the image of {name} can't enforce spec.security and spec.tls, so the store is not created: set spec.image to a newer \

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use annulus_crds::topology::Spread;
+
 use super::changes::Action;
-use crate::clusters::model::{Member, Observed, StorageRecord, Volume};
+use crate::clusters::model::{Member, Observed, Pod, StorageRecord, Volume};
 use crate::resources::{MemberName, last_of_names, new_members};
 
 /// Adds the actions that give a member its claim, its pod and the desired volume size.
@@ -18,7 +20,12 @@ pub(super) fn ensure_objects(observed: &Observed, member: &str, is_fresh: bool, 
             let zone = actual.volume.as_ref().and_then(|volume| volume.zone.clone());
             actions.push(Action::CreatePod { member: member.to_owned(), ordinal, zone });
         }
-        Some(pod) if !pod.is_deleting && (pod.has_ended || (is_fresh && is_outdated(observed, actual))) => {
+        Some(pod)
+            if !pod.is_deleting
+                && (pod.has_ended
+                    || (is_fresh && is_outdated(observed, actual))
+                    || must_share_node(observed, member, pod)) =>
+        {
             actions.push(Action::ClearPod { member: member.to_owned(), uid: pod.uid.clone() });
         }
         _ => {}
@@ -31,6 +38,14 @@ pub(super) fn ensure_objects(observed: &Observed, member: &str, is_fresh: bool, 
     if needs_record(observed, volume, wanted) {
         actions.push(Action::RecordStorage { member: member.to_owned() });
     }
+}
+
+/// Whether the preferred spread keeps a pod from the node of its volume. Its successor may share that node.
+fn must_share_node(observed: &Observed, member: &str, pod: &Pod) -> bool {
+    let cluster = &observed.cluster;
+    pod.waits_for_spread()
+        && cluster.spec.topology.spread != Spread::Required
+        && cluster.may_share_node.contains(member)
 }
 
 /// Whether a claim satisfies other values of `spec.storage` than it has recorded, or has no record yet.

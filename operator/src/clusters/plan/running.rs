@@ -19,7 +19,7 @@ use super::objects::{create_members, ensure_objects};
 use super::quorum::{is_reachable, is_usable};
 use super::reasons::{pod_problem, why_new_is_silent, why_terminating, why_unheard};
 use super::{migrate, rebalance, replace, replicas, roll, stranded};
-use crate::clusters::model::{Member, Observed, Pod, Volume};
+use crate::clusters::model::{Member, Observed, Pod, Volume, VolumeHistory};
 use crate::stores::StoreView;
 
 pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
@@ -55,7 +55,7 @@ pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
     waits.extend(update.held.into_iter().chain(drains.as_ref().err().cloned()));
     plan.leave_held = waits.first().cloned();
     plan.step = plan.step.or_else(|| drains.unwrap_or_default());
-    plan.step = plan.step.or_else(|| remove_unneeded(observed, &membership, &mut plan.actions));
+    plan.step = plan.step.or_else(|| remove_unneeded(observed, view, &membership, &mut plan.actions));
     if plan.step.is_none() {
         match roll::step(observed, view, !gone.replaced.is_empty()) {
             Ok(step) => plan.step = step,
@@ -86,14 +86,20 @@ fn mark(observed: &Observed, view: &StoreView, actions: &mut Vec<Action>) {
     for member in &view.plan.members {
         let has_successor = view.plan.members.iter().any(|other| other.name == member.name && stays(other));
         let Some(actual) = observed.members.get(&member.name).filter(|actual| actual.has_volume()) else { continue };
+        let recorded = actual.volume.as_ref().map(|volume| volume.history).unwrap_or_default();
+        let reported = actual.answer.as_ref().and_then(|answer| answer.integrity()).map(|it| it.lost_writes.is_some());
+        let history = VolumeHistory {
+            recoveries: VolumeHistory::recoveries_at(view.plan.epoch).max(recorded.recoveries),
+            has_lost_writes: reported.unwrap_or(recorded.has_lost_writes),
+        };
         let is_marked = |volume: &Volume| {
             let is_of_store =
                 volume.store == Some(observed.cluster.id) && !volume.is_retained && volume.is_kept_by_argo;
-            is_of_store && volume.mark.as_deref() == Some(&*member.id.to_string())
+            is_of_store && volume.history == history && volume.mark.as_deref() == Some(&*member.id.to_string())
         };
         // A member that lost its data shares a claim with its old id. Record the new id.
         if (stays(member) || !has_successor) && !actual.volume.as_ref().is_some_and(is_marked) {
-            actions.push(Action::MarkVolume { member: member.name.clone(), id: member.id });
+            actions.push(Action::MarkVolume { member: member.name.clone(), id: member.id, history });
         }
     }
 }
@@ -141,7 +147,12 @@ fn drain(observed: &Observed, view: &StoreView) -> Result<Option<Step>, Wait> {
 }
 
 /// Deletes the pod of each unneeded member, then deletes or retains its claim.
-fn remove_unneeded(observed: &Observed, membership: &Membership, actions: &mut Vec<Action>) -> Option<Step> {
+fn remove_unneeded(
+    observed: &Observed,
+    view: &StoreView,
+    membership: &Membership,
+    actions: &mut Vec<Action>,
+) -> Option<Step> {
     let retains = observed.cluster.spec.volume_retention.when_scaled == WhenScaled::Retain;
     let mut step = None;
     for name in &membership.unneeded {
@@ -149,7 +160,10 @@ fn remove_unneeded(observed: &Observed, membership: &Membership, actions: &mut V
         let is_fresh = membership.fresh.contains(name);
         // The content of this volume is unknown, so retain it.
         let is_unknown = is_fresh && member.volume.as_ref().is_some_and(|volume| volume.is_bound);
-        if member.pod.is_none() && ((retains && !is_fresh) || is_unknown) {
+        // Such a volume can have the only copy of acknowledged writes.
+        let history = member.volume.as_ref().map(|volume| volume.history).unwrap_or_default();
+        let is_evidence = history.has_lost_writes || history.recoveries < VolumeHistory::recoveries_at(view.plan.epoch);
+        if member.pod.is_none() && (((retains || is_evidence) && !is_fresh) || is_unknown) {
             if member.volume.as_ref().is_some_and(|volume| !volume.is_retired && !volume.is_deleting) {
                 actions.push(Action::RetireVolume { member: name.clone() });
             }

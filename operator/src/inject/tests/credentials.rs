@@ -55,11 +55,12 @@ fn only_the_sidecar_mounts_the_ca_and_the_token() {
 }
 
 #[tokio::test]
-async fn the_spec_alone_decides_about_credentials() {
+async fn the_spec_of_a_new_store_decides_about_credentials() {
     for (spec, found) in [
-        (json!({}), Found::Plain),
-        (json!({"tls": {"clients": "Off"}}), Found::Plain),
-        (json!({"tls": {"clients": "Optional"}}), Found::WithTls),
+        (json!({}), Found::WithTls),
+        (json!({"security": {"clients": "Open"}}), Found::Plain),
+        (json!({"security": {"clients": "Open"}, "tls": {"clients": "Off"}}), Found::Plain),
+        (json!({"security": {"clients": "Open"}, "tls": {"clients": "Optional"}}), Found::WithTls),
         (json!({"security": {"clients": "Authenticated"}}), Found::WithTls),
     ] {
         assert_eq!(looked_up(NAMESPACE, Some(spec.clone())).await, judge(&annotated("demo"), found), "{spec}");

@@ -272,8 +272,9 @@ spec:
         app.kubernetes.io/instance: demo
         app.kubernetes.io/name: annulus
     maxSkew: 1
+    nodeTaintsPolicy: Honor
     topologyKey: kubernetes.io/hostname
-    whenUnsatisfiable: ScheduleAnyway
+    whenUnsatisfiable: DoNotSchedule
   volumes:
   - name: data
     persistentVolumeClaim:

@@ -324,6 +324,7 @@ spec:
         app.kubernetes.io/instance: demo
         app.kubernetes.io/name: annulus
     maxSkew: 1
+    nodeTaintsPolicy: Honor
     topologyKey: kubernetes.io/hostname
     whenUnsatisfiable: DoNotSchedule
   volumes:

@@ -195,8 +195,8 @@ pub(crate) async fn prepared_example(scenario: &Scenario, name: &str) -> Vec<Val
     for object in &mut objects {
         if object["kind"] == "StorageCluster" {
             let mut spec = small("demo", 3)["spec"].take();
-            // The volumes are retained, as in the manual.
-            merge(&mut spec, &json!({"replicas": null, "volumeRetention": null}));
+            // The volumes are retained and the store is closed, as in the manual.
+            merge(&mut spec, &json!({"replicas": null, "security": null, "volumeRetention": null}));
             merge(&mut object["spec"], &spec);
         }
         for pointer in ["/spec/destination/url", "/spec/restore/source/url", "/spec/standby/from/url"] {

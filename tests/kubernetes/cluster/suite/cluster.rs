@@ -38,7 +38,7 @@ pub(crate) struct Pod {
     pub(crate) is_ready: bool,
 }
 
-/// Returns the manifest of a StorageCluster with minimal resources.
+/// Returns the manifest of a StorageCluster with minimal resources. It is open, so that tests need no credentials.
 pub(crate) fn small(name: &str, members: u32) -> Value {
     json!({
         "apiVersion": "annulus.dev/v1alpha1",
@@ -52,6 +52,7 @@ pub(crate) fn small(name: &str, members: u32) -> Value {
             "imagePullPolicy": "Never",
             "storage": {"size": "128Mi"},
             "resources": {"requests": {"cpu": "20m", "memory": "48Mi"}, "limits": {"memory": "256Mi"}},
+            "security": {"clients": "Open"},
             "settings": {"cacheBytes": "4MiB"},
             "volumeRetention": {"whenDeleted": "Delete"},
         },

@@ -25,6 +25,7 @@
 //! - [`sidecars`]: applications whose locks are released when their pods end.
 //! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
+//! - [`defaults`]: a store without options is closed and spread; a namespace that is created again has no rights.
 //! - [`teams`]: two teams in two namespaces share a store, and neither reaches the data of the other.
 //! - [`incidents`]: the limits of a team; `kubectl annulus` finds its load, its keys and its locks, and serves the console.
 //! - [`keyspaces`]: two teams have a keyspace each, through a restore, an upgrade, a lost node and a new CA.
@@ -63,6 +64,7 @@ mod caller;
 mod cluster;
 mod command;
 mod crowd;
+mod defaults;
 mod deletion;
 mod faults;
 mod identities;

@@ -40,6 +40,8 @@ async fn a_store_continues_from_its_last_volume() {
     let resource = store.until_settled(3, WAIT_LIMIT).await;
     scenario.log_elapsed("a recovered store had three members again", began);
     assert!(list(&resource, "/status/members").iter().all(|member| number(member, "/replicas") == 8), "{resource:#}");
+    let volumes = store.volumes().await.expect("claims are listed");
+    assert!(lost.iter().all(|(name, _)| volumes.contains(name)), "the volumes that were given up stay: {volumes:?}");
     assert_eq!(store.value("key").await.as_deref(), Some("kept"));
     scenario.end().await;
 }

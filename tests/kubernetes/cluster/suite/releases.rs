@@ -27,7 +27,7 @@ async fn a_store_and_its_operator_are_upgraded_under_load() {
     let Some(scenario) = Scenario::begin("releases").await else { return };
     scenario.kubernetes.install_from(&charts, RELEASED_OPERATOR).await;
     let demo = scenario.cluster("demo");
-    demo.create(3, &json!({"image": "annulus/node:released"})).await;
+    demo.create(3, &json!({"image": "annulus/node:released", "security": null})).await;
     demo.until_settled(3, WAIT_LIMIT).await;
     demo.until_secured().await;
     let load = Load::begin(&demo, 1000).await;
@@ -59,6 +59,7 @@ async fn a_store_and_its_operator_are_upgraded_under_load() {
     .await;
     scenario.log_elapsed("all members were updated", began);
     load.assert_undisturbed("all members were updated").await;
+    assert_eq!(demo.until_secured().await["status"]["security"]["clients"], "Open", "an existing store stays open");
 
     // An operator that was reverted can change the members of the updated store.
     scenario.kubernetes.install_operator(&charts, RELEASED_OPERATOR).await;

@@ -54,8 +54,8 @@ impl Scenario {
         name
     }
 
-    async fn create_namespace(&self, name: &str) {
-        // A failed run may have left the namespace behind.
+    /// Replaces a namespace of that name, which a failed run may have left behind.
+    pub(crate) async fn create_namespace(&self, name: &str) {
         self.delete_namespace(name).await;
         let policy = "pod-security.kubernetes.io/enforce";
         let namespace = json!({

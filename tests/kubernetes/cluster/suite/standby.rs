@@ -85,7 +85,7 @@ async fn a_keyspace_survives_the_loss_of_its_primary_and_its_volumes() {
     }
     until_archiving(&east).await;
 
-    let open = json!({"partitions": 8, "access": {"namespaces": namespaces}, "security": null});
+    let open = json!({"partitions": 8, "access": {"namespaces": namespaces}, "security": {"clients": "Open"}});
     Page::new(&west, &open).await.shell.run("kubectl apply -f \"$2/standby.yaml\"").await.unwrap();
     let refused = standby.until("it is too open", WAIT_LIMIT, |it| condition(it, "Following").1 == "JobFailed").await;
     assert!(condition(&refused, "Following").2.contains("Authenticated"), "{}", refused["status"]["standby"]);

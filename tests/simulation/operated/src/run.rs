@@ -113,7 +113,7 @@ impl Run {
             "metadata": {"name": NAME, "namespace": NAMESPACE},
             "spec": {
                 "replicas": rng.pick(&[3, 3, 5]), "partitions": partitions, "storage": {"size": "1Gi"},
-                "replacement": {"afterSeconds": 15},
+                "replacement": {"afterSeconds": 15}, "security": {"clients": "Open"},
                 "volumeRetention": {"whenScaled": retention(&mut rng), "whenDeleted": retention(&mut rng)},
             },
         });
